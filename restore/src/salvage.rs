@@ -188,7 +188,13 @@ impl MemberFiles {
             FileDisk::create_new(&folder.path().join("records")).map_err(SalvageError::from)?;
         drop(folder);
         let source = |file: &Arc<InputFile>| file.clone() as Source;
-        let mut salvaged = holdfast_core::salvage::salvage(Input {
+        let has_right_digest = self.database.as_ref().map(|file| file.has_right_digest());
+        let has_right_digest = has_right_digest.transpose().map_err(SalvageError::from)?.flatten();
+        let run = match has_right_digest {
+            Some(true) if self.segments.is_empty() => holdfast_core::salvage::salvage_verified,
+            _ => holdfast_core::salvage::salvage,
+        };
+        let mut salvaged = run(Input {
             database: self.database.as_ref().map_or_else(|| Arc::new(Vec::new()) as Source, source),
             segments: self
                 .segments
@@ -200,11 +206,34 @@ impl MemberFiles {
             scratch: Box::new(scratch),
             check_value: self.check_value,
         })?;
-        self.add_findings(&mut salvaged.report)?;
+        self.add_findings(&mut salvaged.report, has_right_digest);
         Ok(salvaged)
     }
 
-    fn add_findings(&self, report: &mut Report) -> Result<(), RescueError> {
+    fn all(&self) -> impl Iterator<Item = &Arc<InputFile>> {
+        self.database.iter().chain(self.segments.iter().map(|(_, file)| file))
+    }
+
+    /// Lets etcd start again, although the files stay open.
+    pub(crate) fn unlock(&self) {
+        self.all().for_each(|file| file.unlock());
+    }
+
+    /// Takes the locks again. `false`: the member in `dirs` no longer has these very files.
+    pub(crate) fn lock_if_unchanged(&self, dirs: &MemberDirs) -> bool {
+        let is_segment = |name: &String| parse_segment_name(name).is_some();
+        let own = self.segments.iter().map(|(name, _)| name);
+        let is_same = names(dirs.wal())
+            .is_ok_and(|all| all.iter().filter(|name| is_segment(name)).eq(own))
+            && self.database.is_some() == dirs.db().exists()
+            && self.all().all(|file| file.lock() && file.is_unchanged());
+        if !is_same {
+            self.unlock();
+        }
+        is_same
+    }
+
+    fn add_findings(&self, report: &mut Report, has_right_digest: Option<bool>) {
         report.notes.extend_from_slice(&self.notes);
         match &self.obstacle {
             Some(
@@ -217,12 +246,8 @@ impl MemberFiles {
             }
             None => {}
         }
-        let all = self.database.iter().chain(self.segments.iter().map(|(_, file)| file));
-        report.damage.extend(all.filter_map(|file| file.read_errors()));
-        let Some(file) = self.database.as_ref().filter(|_| report.revision > 0) else {
-            return Ok(());
-        };
-        match file.has_right_digest().map_err(SalvageError::from)? {
+        report.damage.extend(self.all().filter_map(|file| file.read_errors()));
+        match has_right_digest.filter(|_| report.revision > 0) {
             None => {}
             Some(true) => report.evidence.push("the SHA-256 at the file's end is right".into()),
             Some(false) => {
@@ -230,7 +255,6 @@ impl MemberFiles {
                 report.doubts.push("any value that was not compared may have wrong bytes".into());
             }
         }
-        Ok(())
     }
 }
 

@@ -1,9 +1,9 @@
 //! A damaged member's file. It is not mapped, so that a bad sector is one more hole.
 
 use std::borrow::Cow;
-use std::fs::{File, TryLockError};
+use std::fs::{File, Metadata, TryLockError};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,10 +17,18 @@ use super::{RescueError, at};
 /// The kernel reads a file in such blocks.
 const BLOCK_BYTES: usize = 4096;
 
+/// A file's inode, its size, and the time of its last change.
+type Version = (u64, u64, i64, i64);
+
+fn version(metadata: &Metadata) -> Version {
+    (metadata.ino(), metadata.len(), metadata.ctime(), metadata.ctime_nsec())
+}
+
 pub(super) struct InputFile {
     file: File,
     path: PathBuf,
     size_bytes: u64,
+    version: Version,
     read_bytes: Arc<AtomicU64>,
     has_bad_blocks: AtomicBool,
 }
@@ -36,17 +44,34 @@ impl InputFile {
             return Err(at(path)(io::Error::other("it is not a regular file")));
         }
         let file = File::open(path).map_err(at(path))?;
-        let is_locked = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
-        if is_locked || holdfast_core::wal::is_locked(&file) {
-            return Err(RescueError::InUse(path.to_owned()));
-        }
-        Ok(Arc::new(InputFile {
-            size_bytes: file.metadata().map_err(at(path))?.len(),
+        let metadata = file.metadata().map_err(at(path))?;
+        let opened = InputFile {
+            size_bytes: metadata.len(),
+            version: version(&metadata),
             file,
             path: path.to_owned(),
             read_bytes: read_bytes.clone(),
             has_bad_blocks: AtomicBool::new(false),
-        }))
+        };
+        match opened.lock() {
+            true => Ok(Arc::new(opened)),
+            false => Err(RescueError::InUse(path.to_owned())),
+        }
+    }
+
+    /// `false`: a server uses it.
+    pub(super) fn lock(&self) -> bool {
+        !matches!(self.file.try_lock_shared(), Err(TryLockError::WouldBlock))
+            && !holdfast_core::wal::is_locked(&self.file)
+    }
+
+    pub(super) fn unlock(&self) {
+        let _ = self.file.unlock();
+    }
+
+    /// Whether its path still names the file as it was opened.
+    pub(super) fn is_unchanged(&self) -> bool {
+        self.path.metadata().is_ok_and(|now| version(&now) == self.version)
     }
 
     pub(super) fn read_errors(&self) -> Option<String> {
@@ -108,6 +133,6 @@ impl PageSource for InputFile {
 impl Drop for InputFile {
     fn drop(&mut self) {
         // A child process that is being started has a copy of the descriptor, and with it the lock.
-        let _ = self.file.unlock();
+        self.unlock();
     }
 }

@@ -32,9 +32,19 @@ pub fn as_text(report: &Report) -> String {
     }
     let (revision, keys) = (report.revision, count(report.keys, "key"));
     text + &match verdict {
-        Verdict::Exact => format!("\nEXACT up to revision {revision}: {keys}."),
+        Verdict::Exact => match report.unconfirmed {
+            Some(tail) => format!(
+                "\nEXACT up to revision {}, then {} up to revision {revision}: {keys}.",
+                tail.after_revision,
+                unconfirmed_entries(tail.requests)
+            ),
+            None => format!("\nEXACT up to revision {revision}: {keys}."),
+        },
         Verdict::Partial if report.is_consistent() => {
-            format!("\nPARTIAL: {keys} as they were at revision {revision}; later writes are lost.")
+            let verb = if report.lost_entries > 0 { "are" } else { "may be" };
+            format!(
+                "\nPARTIAL: {keys} as they were at revision {revision}; later writes {verb} lost."
+            )
         }
         Verdict::Partial => {
             format!("\nPARTIAL: {keys} at revision {revision}, with the losses and doubts above.")
@@ -44,6 +54,10 @@ pub fn as_text(report: &Report) -> String {
                 .into()
         }
     }
+}
+
+fn unconfirmed_entries(number: u64) -> String {
+    format!("{number} unconfirmed {}", if number == 1 { "entry" } else { "entries" })
 }
 
 fn values(report: &Report) -> Vec<String> {
@@ -122,6 +136,9 @@ pub fn as_json(report: &Report) -> Value {
     json!({
         "verdict": report.verdict(),
         "revision": report.revision,
+        "confirmed_revision": report.unconfirmed.map_or(report.revision, |tail| tail.after_revision),
+        "unconfirmed_requests": report.unconfirmed.map_or(0, |tail| tail.requests),
+        "highest_revision": Some(report.highest_revision).filter(|highest| *highest < i64::MAX),
         "keys": report.keys,
         "consistent": report.is_consistent(),
         "damage": report.damage,

@@ -10,11 +10,16 @@
 //!       ├ audit.rs      checks the records up to there against the entries before it
 //!       └ replay.rs     applies the entries after it, and compares with the surviving records
 //!         └ conclude.rs    compacts, and names what is lost or doubtful (keys.rs)
+//! judge.rs       weighs what the attempts have found, and chooses among them
 //! ```
 //!
 //! The method rests on three facts. A record never changes, so a copy in a freed page is as good
 //! as any. Above the compaction revision no revision is missing, so losses show there. At or below
 //! it, only the tree knows which records were alive, because a compaction removes the tombstones.
+//!
+//! The WAL is the database's history only within one term. etcd starts on a WAL that has lost its
+//! last entries, and the next term uses their indexes again. So an earlier term's entries never
+//! count against a sound tree where a lost entry explains the difference.
 //!
 //! Values stay in their files. Memory grows with the number of records and entries, which are
 //! limited, and with the keys that the WAL names.
@@ -29,6 +34,7 @@ mod checkpoint;
 mod conclude;
 mod database;
 mod files;
+mod judge;
 mod keys;
 mod log;
 mod machine;
@@ -39,6 +45,7 @@ mod scan;
 mod tree;
 mod writes;
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use holdfast_bolt::{Disk, DiskError, PageSource, ReadError};
@@ -49,11 +56,12 @@ use crate::compaction::ScanError;
 use crate::hashkv::RecordSource;
 use crate::record::Record;
 use backup::Snapshot;
-use base::Base;
-use database::{Database, Pages};
+use database::Database;
 use files::{Files, Located, Place};
 use log::Log;
 use members::Members;
+#[doc(hidden)]
+pub use report::Unconfirmed;
 pub use report::{Doubt, Report, ValueCheck, Verdict};
 
 /// The most records of a database, with those in freed pages, and the most entries of a WAL.
@@ -116,11 +124,33 @@ pub struct Salvaged {
     pub report: Report,
     /// All buckets except `key`.
     pub small: SmallBuckets,
-    records: Vec<Located>,
+    records: Arc<Vec<Located>>,
+    /// Later records do not belong to it.
+    through: i64,
+    /// The buckets before the unconfirmed entries, if the records reach back to there.
+    confirmed_small: Option<SmallBuckets>,
     files: Arc<Files>,
 }
 
 impl Salvaged {
+    /// The state without the unconfirmed entries. Its report keeps the counts of the whole.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn confirmed(&self) -> Salvaged {
+        let mut report = self.report.clone();
+        if let Some(tail) = report.unconfirmed.take_if(|_| self.confirmed_small.is_some()) {
+            report.revision = tail.after_revision;
+        }
+        Salvaged {
+            small: self.confirmed_small.as_ref().unwrap_or(&self.small).clone(),
+            records: self.records.clone(),
+            through: report.revision,
+            confirmed_small: None,
+            files: self.files.clone(),
+            report,
+        }
+    }
+
     /// Visits the records in order.
     ///
     /// # Errors
@@ -129,7 +159,7 @@ impl Salvaged {
         &self,
         mut visit: impl FnMut(Record<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.records.iter().try_for_each(|record| {
+        files::split_after(&self.records, self.through).0.iter().try_for_each(|record| {
             let at = record.key();
             visit(Record { at, raw_key: &at.encode(), raw_value: &self.files.read(record)? })
         })
@@ -153,6 +183,8 @@ struct Remains {
     log: Log,
     database: Database,
     members: Members,
+    /// Whether an attempt has met a record that an unconfirmed entry does not give.
+    is_tail_disputed: Cell<bool>,
 }
 
 /// Works out the newest state that the input shows.
@@ -160,9 +192,25 @@ struct Remains {
 /// # Errors
 /// See [`SalvageError`].
 pub fn salvage(input: Input) -> Result<Salvaged, SalvageError> {
+    run(input, false)
+}
+
+/// Like [`salvage`], for a snapshot whose SHA-256 is right. No value counts as damaged, and it
+/// needs no WAL to be exact.
+///
+/// # Errors
+/// See [`SalvageError`].
+#[doc(hidden)]
+pub fn salvage_verified(input: Input) -> Result<Salvaged, SalvageError> {
+    run(input, true)
+}
+
+fn run(input: Input, is_verified: bool) -> Result<Salvaged, SalvageError> {
     let mut log = Log::read(input.segments, input.snapshot_index)?;
     let backup_file = input.backup.as_ref().map(|backup| backup.database.clone());
-    let files = Arc::new(Files::new(input.database, backup_file, input.scratch, input.check_value));
+    let mut files = Files::new(input.database, backup_file, input.scratch, input.check_value);
+    files.is_verified = is_verified;
+    let files = Arc::new(files);
     let mut database = Database::read(&files, Place::Database, &log)?;
     for checkpoint in database
         .checkpoints
@@ -176,12 +224,31 @@ pub fn salvage(input: Input) -> Result<Salvaged, SalvageError> {
         backup.as_ref().filter(|_| log.entry(1).is_none()).map(|backup| &backup.checkpoint);
     let members = Members::read(&log, database.checkpoints.first().or(of_backup))?;
     let applied = database.root.map_or((0, 0), |root| (root.index, root.term));
-    log.keep_committed(applied, members.is_alone(&log));
+    log.find_commit(applied, members.is_alone(&log));
 
-    let remains = Remains { files, log, database, members };
+    let mut remains = Remains { files, log, database, members, is_tail_disputed: Cell::new(false) };
+    if backup.as_ref().is_some_and(|backup| backup.has_later_term(&remains)) {
+        remains.log.drop_replaced();
+    }
     let stored = backup.as_ref().map_or(0, |backup| backup.revision);
-    let backup = backup.map(|backup| backup.fit(&remains)).transpose();
-    let mut salvaged = best(&remains, backup.as_ref().ok().and_then(Option::as_ref))?;
+    let bound = backup.as_ref().map(|backup| backup.upper_bound(&remains));
+    let mut backup = backup.map(|backup| backup.fit(&remains)).transpose();
+    let mut salvaged = judge::best(&remains, backup.as_ref().ok().and_then(Option::as_ref))?;
+    let is_raised = match (&mut backup, salvaged.report.revision_offset) {
+        (Ok(Some(source)), offset @ 1..) if source.is_assumed_source => {
+            source.raise_revision(offset);
+            true
+        }
+        _ => false,
+    };
+    if remains.is_tail_disputed.get() {
+        remains.log.drop_replaced();
+    }
+    if is_raised || remains.is_tail_disputed.get() {
+        drop(salvaged);
+        salvaged = judge::best(&remains, backup.as_ref().ok().and_then(Option::as_ref))?;
+    }
+    judge::finish(&remains, bound, &mut salvaged.report);
     let (Remains { log, database, members, .. }, report) = (remains, &mut salvaged.report);
     report.notes.extend(match backup {
         Err(reason) => Some(format!("the backup is not used: {reason}")),
@@ -193,66 +260,8 @@ pub fn salvage(input: Input) -> Result<Salvaged, SalvageError> {
     report.notes.extend(database.notes.into_iter().chain(log.notes));
     report.damage.splice(0..0, database.damage.into_iter().chain(log.damage));
     (report.ids, report.members) = (log.metadata, members.all.len());
+    (report.last_entry, report.last_user_change) = (log.last_entry, log.last_user_change);
     members.store(&mut salvaged.small);
+    salvaged.confirmed_small.iter_mut().for_each(|small| members.store(small));
     Ok(salvaged)
-}
-
-/// Tries the bases that do not depend on the database first.
-fn best(remains: &Remains, backup: Option<&Snapshot>) -> Result<Salvaged, SalvageError> {
-    let (pages, empty) = (remains.database.pages(), remains.log.is_whole().then_some(Base::Empty));
-    let (mut best, mut parting) = (None, None);
-    for base in backup.map(Base::Backup).into_iter().chain(empty) {
-        let salvaged = attempt::run(remains, base, pages)?;
-        match &salvaged.report {
-            report if report.verdict() == Verdict::Exact => return Ok(salvaged),
-            Report { parts_at: Some(index), .. } => parting = parting.or(Some((base, *index))),
-            report if report.lost_revisions.is_empty() => best = best.or(Some(salvaged)),
-            _ => {}
-        }
-    }
-    let mut own = attempt::run(remains, Base::Database(backup), pages)?;
-    if pages == Pages::Linked && own.report.contradicts_tree {
-        drop(own);
-        own = attempt::run(remains, Base::Database(backup), Pages::All)?;
-        own.report.contradicts_tree = true;
-    }
-    if let Some((base, index)) = parting {
-        return after_parting(remains, base, index, own);
-    }
-    let rank = |report: &Report| {
-        (report.revision, report.verdict() == Verdict::Exact, report.is_consistent())
-    };
-    Ok(best.filter(|best| rank(&best.report) >= rank(&own.report)).unwrap_or(own))
-}
-
-/// At the entry `index`, the member has not done what its own history calls for. If it had started
-/// on a database that lacked keys, its state before that start is worth more than its last.
-fn after_parting(
-    remains: &Remains,
-    base: Base<'_>,
-    index: u64,
-    own: Salvaged,
-) -> Result<Salvaged, SalvageError> {
-    let last = remains.log.restart_near(index);
-    let earlier = last.map(|last| attempt::run_until(remains, base, last)).transpose()?;
-    let (revision, keys) = (own.report.revision, own.report.keys);
-    let has_losses = own.report.is_mixed;
-    let is_better = |earlier: &Salvaged| {
-        earlier.report.revision > 0 && (has_losses || earlier.report.keys > keys + keys / 10)
-    };
-    let (mut chosen, doubt) = match earlier.filter(is_better) {
-        Some(earlier) => (
-            earlier,
-            format!(
-                "this is the state before a restart; etcd then went on to revision {revision}, on damaged data"
-            ),
-        ),
-        None => (own, "keys that the WAL does not name may be missing".to_owned()),
-    };
-    chosen.report.doubts.push(doubt);
-    chosen
-        .report
-        .damage
-        .push(format!("database: it is not what the WAL's entries up to {index} give"));
-    Ok(chosen)
 }

@@ -10,7 +10,7 @@ use holdfast_bolt::fault::MemoryDisk;
 use holdfast_core::buckets::{AUTH_USERS, LEASE};
 use holdfast_core::record::KeyValue;
 use holdfast_core::salvage::{Backup, Input, SalvageError, Salvaged, ValueCheck, Verdict};
-use holdfast_core::wal::segment_name;
+use holdfast_core::wal::{SEGMENT_BYTES, segment_name};
 
 use crate::random::Random;
 use member::{Commit, Member, PAGE, State};
@@ -29,10 +29,14 @@ struct Case<'a> {
 }
 
 fn for_each_case(check: impl Fn(&mut Case<'_>) -> Result<(), String>) {
+    for_each_case_of(Member::run, check);
+}
+
+fn for_each_case_of(run: fn(u64) -> Member, check: impl Fn(&mut Case<'_>) -> Result<(), String>) {
     let seeds = std::env::var("HOLDFAST_SALVAGE_SEEDS").map_or(8, |seeds| seeds.parse().unwrap());
     let mut failures = Vec::new();
     for seed in (0..seeds).chain(RARE_SEEDS) {
-        let (member, mut random) = (Member::run(seed), Random::new(seed));
+        let (member, mut random) = (run(seed), Random::new(seed));
         for number in 0..CASES_PER_MEMBER {
             let end = 20 + random.below(member.commits.len() - 20);
             let commits = &member.commits[random.below(end - 10)..=end];
@@ -132,6 +136,68 @@ fn a_sound_member_is_exact_and_has_no_damage() {
 }
 
 #[test]
+fn a_sound_member_whose_wal_has_once_lost_an_entry_is_exact_and_has_no_damage() {
+    for_each_case_of(Member::run_with_lost_entry, |case| {
+        let behind = &case.commits[case.commits.len() - 1 - case.random.below(4)];
+        let has_entry = behind.index >= case.member.new_term_index();
+        let file = if has_entry { &behind.file } else { &case.last.file };
+        let backup = &case.commits[case.random.below(case.commits.len() - 4)];
+        [None, Some(backup)].into_iter().try_for_each(|backup| {
+            let salvaged = salvage(file.clone(), case.wal(), backup);
+            case.check_last_state(&salvaged)?;
+            expect(salvaged.report.damage.is_empty(), "a false alarm", &salvaged)
+        })
+    });
+}
+
+#[test]
+fn the_entries_after_the_last_recorded_commit_are_applied_and_can_be_left_out() {
+    for_each_case(|case| {
+        let commit = &case.commits[case.commits.len() - 2 - case.random.below(3)];
+        let (first, last) = (case.commits[0].index, case.last.index);
+        let wal = case.member.wal_of_follower(first, last, commit.index);
+        let salvaged = salvage(commit.file.clone(), wal, None);
+        case.check_last_state(&salvaged)?;
+        let confirmed = salvaged.confirmed();
+        let is_named =
+            salvaged.report.unconfirmed.is_some() || commit.revision == case.last.revision;
+        expect(is_named && confirmed.report.revision == commit.revision, "not told", &salvaged)?;
+        let users = commit.users.iter().map(|(key, value)| (&key[..], &value[..]));
+        expect(confirmed.small.entries(AUTH_USERS).eq(users), "other users", &confirmed)?;
+        case.check_claim(&confirmed)
+    });
+}
+
+#[test]
+fn no_member_holds_more_than_its_upper_bound() {
+    for_each_case(|case| {
+        let mut file = case.power_cut();
+        file.chunks_mut(PAGE).filter(|_| case.random.once_in(3)).for_each(|page| page.fill(0));
+        let backup = &case.member.commits[case.random.below(case.member.commits.len())];
+        [file, Vec::new()].into_iter().try_for_each(|file| {
+            let salvaged = salvage(file, case.wal(), Some(backup));
+            expect(salvaged.report.highest_revision >= case.last.revision, "too low", &salvaged)
+        })
+    });
+}
+
+#[test]
+fn the_zeros_after_the_last_entry_do_not_make_a_segment_full() {
+    let member = Member::run(1);
+    let (commit, size) = (&member.commits[50], usize::try_from(SEGMENT_BYTES).unwrap());
+    let mut wal = member.wal(0, commit.index);
+    wal.resize(size, 0);
+    assert_eq!(salvage(commit.file.clone(), wal, None).report.verdict(), Verdict::Exact);
+}
+
+#[test]
+fn a_database_without_a_wal_is_a_true_state_but_not_exact() {
+    let member = Member::run(1);
+    let salvaged = salvage(member.commits[50].file.clone(), Vec::new(), None);
+    assert!(salvaged.report.is_consistent() && salvaged.report.verdict() == Verdict::Partial);
+}
+
+#[test]
 fn an_exact_result_after_a_power_cut_is_the_last_state() {
     let exact = std::cell::Cell::new((0, 0));
     for_each_case(|case| {
@@ -196,7 +262,7 @@ fn wrong_lengths_and_pointers_cause_no_panic() {
 }
 
 #[test]
-fn a_member_that_ran_on_without_its_keys_gives_its_state_before_that() {
+fn a_member_that_ran_on_without_its_keys_keeps_its_later_writes_and_gets_those_keys_back() {
     let members = (0..7).map(|seed| Member::run_with_loss(seed, 500));
     let mut tried = 0;
     for member in members.filter(|member| member.state_at(300).len() > 100) {
@@ -206,7 +272,15 @@ fn a_member_that_ran_on_without_its_keys_gives_its_state_before_that() {
         assert!(!run(None).report.is_consistent());
         let salvaged = run(Some(&member.commits[60]));
         assert_eq!(salvaged.report.verdict(), Verdict::Partial);
-        assert!(state_of(&salvaged) == member.state_at(before.revision), "{:?}", salvaged.report);
+        assert!(salvaged.report.revision >= last.revision, "{:?}", salvaged.report);
+        let (found, earlier) = (state_of(&salvaged), member.state_at(before.revision));
+        let lacking = earlier.keys().filter(|key| !found.contains_key(*key)).count();
+        assert!(
+            lacking * 3 < earlier.len(),
+            "{lacking} of {}: {:?}",
+            earlier.len(),
+            salvaged.report
+        );
         tried += 1;
     }
     assert!(tried > 0);

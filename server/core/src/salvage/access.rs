@@ -40,6 +40,8 @@ pub(super) struct Access {
     last_switch: u64,
     /// Whether the release may check less in a transaction than the state machine does.
     is_before_3_6: bool,
+    /// Before this entry, the WAL may lack a change that the checkpoint has.
+    pub(super) complete_from: u64,
 }
 
 impl Access {
@@ -71,6 +73,7 @@ impl Access {
         match (next, checked) {
             (Some(&(next, _)), _) if next == index => Permission::Skipped,
             _ if index < self.last_switch => Permission::Unknown,
+            (_, Err(_)) if index < self.complete_from => Permission::Unknown,
             (_, Err(ApplyError::Alarm(_))) => Permission::Skipped,
             (Some(&(_, revision)), _) if has_users && entry.request.lease_grant.is_none() => {
                 match entry.username == ROOT && entry.auth_revision >= revision {

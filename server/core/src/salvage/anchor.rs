@@ -35,6 +35,7 @@ pub(super) fn find(
     for record in puts {
         if let Some(index) = log.only_put(record)
             && indexes.contains(&index)
+            && index <= log.commit
             && counts[&record.fingerprint] == 1
             && (record.link != Link::Linked || index <= remains.database.applied_index)
             && can_have_written(remains, index, record)?

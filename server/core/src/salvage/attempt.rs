@@ -9,10 +9,12 @@ use super::base::{Base, History};
 use super::checkpoint::Checkpoint;
 use super::database::Pages;
 use super::files::{self, Located, Place};
+use super::judge::{Finding, weigh};
 use super::log::{self, Entry};
-use super::replay::{Outcome, Replay};
+use super::replay::{Outcome, Replay, Replayed};
 use super::scan::FIRST_ESTIMATED_SUB;
 use super::{Doubt, Remains, Report, SalvageError, Salvaged};
+use crate::buckets::SmallBuckets;
 use crate::revision::Revision;
 
 /// Each replay reads the records and the entries before its anchor again.
@@ -23,8 +25,6 @@ pub(super) struct Attempt<'a> {
     pub(super) remains: &'a Remains,
     pub(super) base: Base<'a>,
     pub(super) pages: Pages,
-    /// Whether the database's later records count.
-    pub(super) uses_database: bool,
     pub(super) history: History,
     pub(super) report: Report,
     /// Where each replay began and ended, in order.
@@ -33,8 +33,23 @@ pub(super) struct Attempt<'a> {
     pub(super) audited_from: Option<i64>,
     /// The revision that the database must have by its consistent index.
     pub(super) stored_revision: Option<i64>,
-    /// Whether revisions were added on the word of one match, or of the consistent index alone.
+    /// Whether only one matching record, or the consistent index, ties added revisions to entries.
     pub(super) has_weak_anchor: bool,
+    /// Whether a record has stopped any replay.
+    pub(super) is_contradicted: bool,
+    /// The last entry whose revision a surviving record or a database gives.
+    pub(super) last_match: Option<Anchor>,
+    /// The state before the entries that nothing confirms as committed.
+    pub(super) before_unconfirmed: Option<(Anchor, SmallBuckets)>,
+}
+
+/// Entries that one replay may apply in a row.
+#[derive(Clone, Copy)]
+struct Stretch<'a> {
+    entries: &'a [Entry],
+    /// The run that they are a part of, and its anchors.
+    run: &'a [Entry],
+    anchors: &'a [Anchor],
 }
 
 /// A replay that a surviving record has stopped.
@@ -59,23 +74,6 @@ pub(super) fn run(
     attempt.conclude()
 }
 
-/// The state after the entry `last`, from the base and the WAL alone.
-pub(super) fn run_until(
-    remains: &Remains,
-    base: Base<'_>,
-    last: u64,
-) -> Result<Salvaged, SalvageError> {
-    let mut attempt =
-        Attempt { uses_database: false, ..Attempt::new(remains, base, Pages::Linked)? };
-    let history = &mut attempt.history;
-    history.records.retain(|record| record.main <= history.floor);
-    history.checkpoints.truncate(1);
-    history.claims.retain(|claim| claim.revision == history.floor);
-    let mut runs = remains.log.runs.iter().map(|run| log::split_after(run, last).0);
-    runs.rfind(|run| !run.is_empty()).map_or(Ok(()), |run| attempt.follow(run))?;
-    attempt.conclude()
-}
-
 impl<'a> Attempt<'a> {
     fn new(
         remains: &'a Remains,
@@ -86,21 +84,45 @@ impl<'a> Attempt<'a> {
             remains,
             base,
             pages,
-            uses_database: true,
             history: History::of(remains, base, pages)?,
             report: Report::default(),
             replays: Vec::new(),
             audited_from: None,
             stored_revision: None,
             has_weak_anchor: false,
+            is_contradicted: false,
+            last_match: None,
+            before_unconfirmed: None,
         })
     }
 
+    /// Whether the records are those of a sound tree, which no replay has to give.
+    fn continues_tree(&self) -> bool {
+        self.pages == Pages::Linked && self.history.is_from_database
+    }
+
+    /// A sound tree may have applied entries that the WAL has lost at the end of a term. So no
+    /// replay leads from one of its terms into the next.
     fn follow(&mut self, run: &[Entry]) -> Result<(), SalvageError> {
-        let mut anchors = anchor::find(self.remains, &self.history.records, run)?;
-        self.suspect_unlogged(&anchors);
-        let (logged_from, floor) =
-            (anchors.first().map(|first| first.revision), self.history.floor);
+        let anchors = &anchor::find(self.remains, &self.history.records, run)?;
+        self.suspect_unlogged(anchors);
+        let applied = if self.continues_tree() { self.remains.database.applied_index } else { 0 };
+        let starts = self.remains.log.term_starts(applied);
+        let terms =
+            Vec::from_iter(run.chunk_by(|_, next| starts.binary_search(&next.index).is_err()));
+        for &entries in &terms[terms.len().saturating_sub(MAX_RUNS)..] {
+            self.follow_stretch(Stretch { entries, run, anchors })?;
+        }
+        let logged_from = anchors.first().map(|first| first.revision);
+        self.audited_from = self.audited_from.or(logged_from.filter(|_| !self.replays.is_empty()));
+        Ok(())
+    }
+
+    fn follow_stretch(&mut self, stretch: Stretch<'_>) -> Result<(), SalvageError> {
+        let (run, floor) = (stretch.entries, self.history.floor);
+        let is_inside =
+            |anchor: &Anchor| anchor.index >= run[0].index && reaches(run, anchor.index);
+        let mut anchors = Vec::from_iter(stretch.anchors.iter().copied().filter(is_inside));
         let mut claims =
             self.history.claims.iter().copied().filter(|claim| reaches(run, claim.index));
         let is_independent = !self.history.is_from_database;
@@ -125,15 +147,16 @@ impl<'a> Attempt<'a> {
                 anchors.split_at(anchors.partition_point(|anchor| anchor.revision <= wanted));
             let mut all = before.iter().rev().chain(after).chain(&claim);
             let Some(&anchor) = all.find(|anchor| anchor.revision >= lowest) else { break };
-            let Some(found) = self.replay_from(anchor, run)? else {
+            let Some(found) = self.replay_from(anchor, stretch)? else {
                 let has_added =
                     self.replays.last().is_some_and(|last| last.end.revision > anchor.revision);
                 self.has_weak_anchor |= has_added
                     && own != Some(anchor)
-                    && (anchors.len() < 2 || !anchors.contains(&anchor));
+                    && (anchors.len().max(stretch.anchors.len()) < 2 || !anchors.contains(&anchor));
                 first.take_if(|first| !first.is_certain);
                 break;
             };
+            self.is_contradicted = true;
             if found.has_guessed {
                 (lowest, wanted) = (found.at.revision, i64::MAX);
                 continue;
@@ -141,7 +164,7 @@ impl<'a> Attempt<'a> {
             let is_certain = found.is_certain || first.is_some();
             first.get_or_insert(found).is_certain = is_certain;
             if is_independent && anchor.revision <= floor && (found.is_certain || is_base_proven) {
-                self.report.parts_at = Some(found.at.index);
+                self.report.diverges_at_index = Some(found.at.index);
                 break;
             }
             lowest = if found.is_certain { found.at.revision } else { anchor.revision + 1 };
@@ -152,25 +175,29 @@ impl<'a> Attempt<'a> {
         }
         if let Some(Contradiction { at: Anchor { revision, .. }, .. }) = first {
             self.report.contradicts_tree = true;
-            self.report.doubts.push(format!(
-                "the WAL does not lead to the stored records of revision {revision}, so an earlier \
-                 record is missing or wrong"
-            ));
+            weigh(Finding::Contradicted(revision), &mut self.report);
         }
-        self.audited_from = self.audited_from.or(logged_from.filter(|_| !self.replays.is_empty()));
         Ok(())
     }
 
     /// A record from the time of these anchors that no entry puts has wrong bytes. The first
-    /// anchor alone proves nothing.
+    /// anchor alone proves nothing. Around a new term, a sound tree may have it from a lost entry.
     fn suspect_unlogged(&mut self, anchors: &[Anchor]) {
         let ([_, first, .., last], log) = (anchors, &self.remains.log) else { return };
+        let applied =
+            if self.pages == Pages::Linked { self.remains.database.applied_index } else { 0 };
+        let is_near_new_term = |revision: i64| {
+            let next = anchors.partition_point(|anchor| anchor.revision < revision).max(1);
+            let terms = |anchor: &Anchor| log.term_starts(anchor.index.min(applied)).len();
+            terms(&anchors[next - 1]) != terms(&anchors[next])
+        };
         for record in &mut self.history.records {
             if (first.revision..last.revision).contains(&record.main)
                 && record.place == Place::Database
                 && !record.is_tombstone
                 && !log.puts.contains_key(&record.fingerprint)
                 && !log.kept_values.contains(&record.fingerprint.key)
+                && !is_near_new_term(record.main)
             {
                 record.doubt = Some(Doubt::Damaged);
             }
@@ -189,34 +216,57 @@ impl<'a> Attempt<'a> {
         })
     }
 
+    fn access(&self, checkpoint: &Checkpoint) -> Result<Access, SalvageError> {
+        let Remains { log, database, .. } = self.remains;
+        let mut access = Access::of(log, checkpoint)?;
+        if self.continues_tree() {
+            let last_start = log.term_starts(database.applied_index).last();
+            access.complete_from = last_start.copied().unwrap_or(0);
+        }
+        Ok(access)
+    }
+
     fn replay_from(
         &mut self,
         anchor: Anchor,
-        run: &[Entry],
+        Stretch { entries, run, anchors }: Stretch<'_>,
     ) -> Result<Option<Contradiction>, SalvageError> {
-        let checkpoint = self.checkpoint_for(run);
-        let access = &Access::of(&self.remains.log, &checkpoint)?;
+        let (Remains { log, database, .. }, checkpoint) = (self.remains, self.checkpoint_for(run));
+        let access = &self.access(&checkpoint)?;
         let has_losses = !self.history.holes.is_empty()
             || self.history.records.iter().any(|record| record.doubt == Some(Doubt::FromBackup))
             || self.gaps().next().is_some_and(|gap| *gap.start() <= anchor.revision);
-        let audit =
-            Audit { remains: self.remains, history: &self.history, anchor, has_losses, access };
+        let is_sound = self.pages == Pages::Linked || !self.history.is_from_database;
+        let term_starts = log.term_starts(if is_sound { anchor.index + 1 } else { 0 });
+        let (remains, history) = (self.remains, &self.history);
+        let audit = Audit { remains, history, anchor, access, has_losses, anchors, term_starts };
         let audited = audit.run(run, &checkpoint)?;
-        let is_complete = self.pages == Pages::Linked && self.uses_database;
+        let is_complete = self.pages == Pages::Linked;
         let replay = Replay {
             remains: self.remains,
             survivors: &self.history.records,
             is_complete,
+            checks_compares: !self.continues_tree(),
             checkpoint: &checkpoint,
             access,
         };
-        let replayed = replay.run(anchor, &audited, log::split_after(run, anchor.index).1)?;
+        let mut replayed =
+            replay.run(anchor, &audited, log::split_after(entries, anchor.index).1)?;
         let has_guessed = replayed.has_guessed;
-        let contradiction = match replayed.outcome {
+        let last_index = |entries: &[Entry]| entries.last().map(|last| last.index);
+        let is_last_term = last_index(entries) == last_index(run);
+        let outcome = std::mem::replace(&mut replayed.outcome, Outcome::Contradicted(anchor));
+        let contradiction = match outcome {
             Outcome::Contradicted(at) if replayed.confirmed == 0 => {
                 return Ok(Some(Contradiction { at, is_certain: false, has_guessed }));
             }
             Outcome::Contradicted(at) => Some(Contradiction { at, is_certain: true, has_guessed }),
+            Outcome::Finished(_) if !is_last_term => {
+                // The tree must have all that an earlier term has written.
+                let reached = replayed.end.revision;
+                replayed.stored_revision = (reached > database.revision()).then_some(reached);
+                None
+            }
             Outcome::Finished(small) => {
                 self.history
                     .checkpoints
@@ -232,9 +282,12 @@ impl<'a> Attempt<'a> {
         self.report.contradicts_tree |= replayed.has_other_versions || added.clone().count() > 0;
         if !has_losses && (replayed.has_other_versions || added.any(|record| !record.is_tombstone))
         {
-            let text = "the WAL shows that records are missing, so older keys may be missing too";
-            self.report.doubts.push(text.to_owned());
+            weigh(Finding::MissingRecords, &mut self.report);
         }
+        if audited.unexplained > 0 && is_last_term {
+            weigh(Finding::ChangedAtRestart(audited.unexplained), &mut self.report);
+        }
+        self.note_end(&mut replayed);
         if replayed.end.revision > anchor.revision {
             let (first, last) = (anchor.revision + 1, replayed.end.revision);
             let equal = match (replayed.confirmed, replayed.records.len()) {
@@ -247,6 +300,20 @@ impl<'a> Attempt<'a> {
         self.stored_revision = replayed.stored_revision.or(self.stored_revision);
         self.replays.push(anchor..replayed.end);
         Ok(contradiction)
+    }
+
+    /// Takes over what a replay has found after its last match with a surviving record.
+    fn note_end(&mut self, replayed: &mut Replayed) {
+        if let Some(first) = replayed.unknown.first() {
+            let (index, revision) = (first.index, first.revision);
+            weigh(Finding::UnknownRevision { index, revision }, &mut self.report);
+            self.report.revision_offset = first.offset;
+        }
+        for unknown in &replayed.unknown {
+            self.report.doubt_key(&unknown.key, Doubt::Outdated);
+        }
+        self.last_match = Some(replayed.last_match);
+        self.before_unconfirmed = replayed.before_unconfirmed.take();
     }
 
     fn merge(&mut self, new: impl Iterator<Item = Located>) {

@@ -29,7 +29,7 @@ use crate::revision::{BucketKey, Revision};
 use expectation::{Expectation, Expected};
 
 /// A few late requests may be for keys that were deleted before the WAL begins. So many are not.
-const VANISHED_KEYS: usize = 8;
+pub(super) const VANISHED_KEYS: usize = 8;
 
 /// The state at an anchor, of all keys that the WAL may touch.
 pub(super) struct Audited {
@@ -40,6 +40,8 @@ pub(super) struct Audited {
     pub(super) corrections: Vec<Located>,
     /// Doubtful keys that have no record.
     pub(super) absent: Vec<(Vec<u8>, Doubt)>,
+    /// The number of keys that only a lost entry explains.
+    pub(super) unexplained: usize,
 }
 
 #[derive(Default)]
@@ -50,6 +52,8 @@ struct Key {
     revision: i64,
     lease: i64,
     expectation: Expectation,
+    /// The last entry that may write it.
+    last_request: u64,
     /// The condition of the first write after the anchor.
     next: Option<Condition>,
 }
@@ -61,6 +65,10 @@ pub(super) struct Audit<'a> {
     pub(super) access: &'a Access,
     /// Whether records up to the anchor are known to be lost.
     pub(super) has_losses: bool,
+    /// All anchors of the run, in order.
+    pub(super) anchors: &'a [Anchor],
+    /// The entries before which the WAL may lack some that the records have seen, in order.
+    pub(super) term_starts: &'a [u64],
 }
 
 /// For each lease, the last entry that has granted or revoked it.
@@ -88,18 +96,44 @@ impl Audit<'_> {
         self.set_compaction(&mut small);
 
         let (records, corrections, absent) = Default::default();
-        let mut audited = Audited { small, records, corrections, absent };
+        let mut audited = Audited { small, records, corrections, absent, unexplained: 0 };
         for (sub, (name, mut key)) in (FIRST_ESTIMATED_SUB..).zip(keys) {
             let exists = |id| audited.small.get(LEASE, &Lease::bucket_key(id)).is_some();
             key.expectation.end_lease(|id, put| !exists(id) || changes.get(&id) > Some(&put));
             if changes.contains_key(&key.lease) && !exists(key.lease) {
                 key.expectation.revoke_record();
             }
-            let correction = self.correct((&name, &key), sub, &mut audited.absent)?;
+            let correction = if self.may_lack_request(&key) {
+                let fingerprint = key.record.map(|record| record.fingerprint);
+                audited.unexplained += usize::from(key.expectation.rules_out(fingerprint));
+                None
+            } else {
+                self.correct((&name, &key), sub, &mut audited.absent)?
+            };
             audited.corrections.extend(correction);
             audited.records.extend(correction.or(key.record));
         }
         Ok(audited)
+    }
+
+    /// Whether a term has begun after the entry `after`, up to the entry `through`.
+    fn has_new_term(&self, after: u64, through: u64) -> bool {
+        let later = self.term_starts.partition_point(|start| *start <= after);
+        self.term_starts.get(later).is_some_and(|start| *start <= through)
+    }
+
+    /// Whether an entry that was lost after the key's last request can have given what it has.
+    fn may_lack_request(&self, key: &Key) -> bool {
+        let earlier = self.anchors.partition_point(|anchor| anchor.index <= key.last_request);
+        let reached = self.anchors[..earlier].last().map_or(0, |anchor| anchor.revision);
+        let is_later = |record: Located| {
+            record.doubt.is_none() && record.main > reached.max(key.expectation.after)
+        };
+        !self.has_losses
+            && !key.expectation.is_replaced
+            && key.last_request > 0
+            && self.has_new_term(key.last_request, u64::MAX)
+            && key.record.is_none_or(is_later)
     }
 
     fn load(&self) -> Result<BTreeMap<Vec<u8>, Key>, SalvageError> {
@@ -146,7 +180,7 @@ impl Audit<'_> {
                 let was_refused = !is_admin
                     && entry.index <= checkpoint.index
                     && revoked.is_some_and(|id| checkpoint.has_lease(id))
-                    || !is_granted
+                    || (!is_granted || self.has_new_term(entry.index, checkpoint.index))
                         && granted.is_some_and(|id| !checkpoint.knows_lease(id, &self.remains.log));
                 if !was_refused {
                     machine.apply(&request)?;
@@ -164,6 +198,10 @@ impl Audit<'_> {
                 }
                 let later = keys.range_mut(first.to_vec()..);
                 for (_, key) in later.take_while(|(name, _)| covers((first, end), name)) {
+                    if self.has_new_term(key.last_request, entry.index) && !self.has_losses {
+                        key.expectation.forget();
+                    }
+                    key.last_request = entry.index;
                     key.expectation.end_lease(|id, put| changes.get(&id) > Some(&put));
                     key.expectation.add((write, condition), (entry.index, is_admin), key.record);
                 }

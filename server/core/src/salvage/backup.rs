@@ -8,7 +8,9 @@ use super::checkpoint::Checkpoint;
 use super::database::{Database, Pages};
 use super::files::{Files, Link, Located, Place, find, split_after};
 use super::log::{Kind, Log};
+use super::scan::MAX_REVISION;
 use super::{Backup, Doubt, Remains, SalvageError};
+use crate::buckets::MEMBERS;
 use crate::meta::Meta;
 
 /// The content of a backup.
@@ -19,6 +21,8 @@ pub(super) struct Snapshot {
     pub(super) checkpoint: Checkpoint,
     /// Its place in the member's WAL.
     pub(super) anchor: Option<Anchor>,
+    /// Whether nothing but the operator's word ties it to the WAL of a restored member.
+    pub(super) is_assumed_source: bool,
     is_sound: bool,
 }
 
@@ -32,6 +36,7 @@ impl Snapshot {
             compacted: database.compacted(Pages::Linked),
             checkpoint: database.checkpoints.pop().unwrap_or_else(Checkpoint::unknown),
             anchor: backup.has_exact_index.then_some(Anchor { index, revision }),
+            is_assumed_source: false,
             is_sound: database.damage.is_empty(),
             records: database.records,
         })
@@ -51,11 +56,14 @@ impl Snapshot {
         let newest = self.records.iter().rfind(|record| !record.is_tombstone);
         let is_newest_logged =
             newest.is_some_and(|record| log.puts.contains_key(&record.fingerprint));
-        let mut before = log.entries().take_while(|entry| entry.index <= self.checkpoint.index);
-        let is_before_writes =
-            log.entry(1).is_none() && before.all(|entry| entry.kind != Kind::Keys);
-        if self.has_index_in(remains) && (shared.is_some() || is_newest_logged || is_before_writes)
-        {
+        let is_related = shared.is_some() || is_newest_logged || self.is_before_writes(log);
+        if self.has_index_in(remains) && is_related {
+            return Ok(self);
+        }
+        let first = log.entries().next().filter(|first| first.index == 1 && log.is_restored);
+        if first.is_some() && known.is_none() && !is_newest_logged {
+            let start = Anchor { index: 0, revision: self.revision };
+            (self.anchor, self.checkpoint.index, self.is_assumed_source) = (Some(start), 0, true);
             return Ok(self);
         }
         let shared = shared.ok_or("nothing shows that it is of the same history")?;
@@ -72,6 +80,50 @@ impl Snapshot {
             self.revision = shared;
         }
         Ok(self)
+    }
+
+    /// Takes it for the source of a restore that has raised the revision by this much.
+    pub(super) fn raise_revision(&mut self, offset: i64) {
+        self.revision = self.revision.saturating_add(offset).min(MAX_REVISION);
+        self.compacted = self.revision;
+        self.anchor = Some(Anchor { index: 0, revision: self.revision });
+    }
+
+    /// Whether it shows that another leader has gone on after the member's last recorded commit.
+    pub(super) fn has_later_term(&self, Remains { database, log, .. }: &Remains) -> bool {
+        self.lists_member(log)
+            && Meta::read(&self.checkpoint.small).is_ok_and(|meta| meta.term > log.last_entry.0)
+            && self.checkpoint.index > log.commit
+            && self.revision >= database.revision()
+            && !log.is_restored
+    }
+
+    /// The highest revision that the entries which it does not explain can lead to.
+    pub(super) fn upper_bound(&self, remains: &Remains) -> i64 {
+        let log = &remains.log;
+        let has_index = self.has_index_in(remains) || self.lists_member(log) && !log.is_restored;
+        let newest = self.records.iter().rfind(|record| !record.is_tombstone);
+        let logged = newest.and_then(|put| log.only_put(put));
+        let explained = match (has_index, self.anchor) {
+            (true, Some(anchor)) => anchor.index,
+            (true, None) => logged.unwrap_or(0).max(self.checkpoint.index),
+            (false, _) => logged.unwrap_or(0),
+        };
+        self.revision.saturating_add(log.writes_after(explained))
+    }
+
+    fn lists_member(&self, log: &Log) -> bool {
+        let lists = |id| self.checkpoint.small.get(MEMBERS, crate::ids::hex(id).as_bytes());
+        log.metadata.is_some_and(|ids| lists(ids.node_id).is_some())
+    }
+
+    /// Whether it can have records although the WAL has no write up to its index. After a restore
+    /// it then has more revisions than entries.
+    fn is_before_writes(&self, log: &Log) -> bool {
+        let index = self.checkpoint.index;
+        let is_restored = log.is_restored && self.revision.unsigned_abs() > index + 1;
+        let mut before = log.entries().take_while(|entry| entry.index <= index);
+        (log.entry(1).is_none() || is_restored) && before.all(|entry| entry.kind != Kind::Keys)
     }
 
     /// The last revision of which the database has an equal record; an error if it has others.
@@ -114,9 +166,6 @@ impl Snapshot {
     /// Whether its consistent index is that of an entry in the member's WAL.
     fn has_index_in(&self, Remains { database, log, .. }: &Remains) -> bool {
         let Checkpoint { index, ref small, .. } = self.checkpoint;
-        let is_member = log.metadata.is_some_and(|ids| {
-            small.get(crate::buckets::MEMBERS, crate::ids::hex(ids.node_id).as_bytes()).is_some()
-        });
         // A snapshot that was made from the revision log has the term of an earlier one.
         let term = self.anchor.and(Meta::read(small).ok()).map_or(0, |meta| meta.term);
         let has_term = match log.term_at(index) {
@@ -128,10 +177,13 @@ impl Snapshot {
         let next = later.iter().filter(|record| log.only_put(record).is_some()).take(3);
         // One or two can equal an earlier put by chance.
         let too_early = next.filter(|record| is_before(record)).count();
-        is_member
+        self.lists_member(log)
             && has_term
             && match log.is_restored {
-                true => too_early == 0 && self.records.iter().any(is_before),
+                true => {
+                    too_early == 0
+                        && (self.records.iter().any(is_before) || self.is_before_writes(log))
+                }
                 false => too_early < 3,
             }
     }

@@ -4,10 +4,12 @@ use std::collections::HashMap;
 use std::ops::Range;
 
 use super::anchor::Anchor;
+use super::audit::VANISHED_KEYS;
 use super::backup::{Snapshot, beside};
 use super::checkpoint::Checkpoint;
 use super::database::Pages;
 use super::files::{Files, Link, Located, find, split_after};
+use super::writes::Ranges;
 use super::{Doubt, Remains, SalvageError};
 use crate::revision::Revision;
 
@@ -79,7 +81,14 @@ impl History {
                 history.take_compacted_part(remains, backup, pages)?;
             }
         }
-        history.records.extend(own.records(pages).filter(|record| record.main > history.floor));
+        let backup = if let Base::Database(backup) = base { backup } else { None };
+        let compared = |record: &Located| {
+            let copy = backup.and_then(|backup| find(&backup.records, record.revision()));
+            copy.map_or(*record, |copy| beside(remains, copy, Some(record)))
+        };
+        let floor = history.floor;
+        history.records.extend(own.records(pages).filter(|own| own.main > floor).map(compared));
+        backup.map_or(Ok(()), |backup| history.add_vanished(remains, backup))?;
         if history.checkpoints.is_empty() {
             history.checkpoints.push(Checkpoint::unknown());
         }
@@ -90,6 +99,41 @@ impl History {
     pub(super) fn has_hole_at(&self, at: Revision) -> bool {
         let later = self.holes.partition_point(|hole| hole.end <= at);
         self.holes.get(later).is_some_and(|hole| hole.contains(&at))
+    }
+
+    /// Adds the backup's keys that the database lacks although no entry since then names them. A
+    /// few may have gone by an entry that the WAL has lost.
+    fn add_vanished(&mut self, remains: &Remains, backup: &Snapshot) -> Result<(), SalvageError> {
+        let (log, since) = (&remains.log, backup.checkpoint.index);
+        let is_reached = log.runs.last().is_some_and(|run| run[0].index <= since + 1)
+            && (1..=log.last_entry.1).contains(&since)
+            && remains.database.applied_index <= log.last_entry.1;
+        let last = self.records.last().map_or(0, |record| record.main);
+        if !is_reached || last < backup.revision {
+            return Ok(());
+        }
+        let mut newest = HashMap::<u32, &Located>::new();
+        newest.extend(backup.records.iter().map(|record| (record.fingerprint.key, record)));
+        for record in &self.records {
+            newest.remove(&record.fingerprint.key);
+        }
+        let (ranges, mut vanished) = (Ranges::of(&log.ranges), Vec::new());
+        for (key, record) in newest {
+            let may_be_deleted = record.is_tombstone || record.has_lease || log.keys.contains(&key);
+            if !may_be_deleted
+                && record.len > 0
+                && find(&self.records, record.revision()).is_none()
+                && !ranges.contains(&remains.files.user_key(record)?)
+            {
+                let doubt = Some(Doubt::FromBackup);
+                vanished.push(Located { link: Link::Loose, doubt, ..*record });
+            }
+        }
+        if vanished.len() >= VANISHED_KEYS {
+            self.records.extend(vanished);
+            self.records.sort_unstable_by_key(Located::revision);
+        }
+        Ok(())
     }
 
     /// The tree's records up to the compaction, and guesses for its holes.

@@ -1,6 +1,7 @@
 //! Ends an attempt: compacts its history, and names the revisions and entries that are lost.
 
 use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
 
 use super::anchor::Anchor;
 use super::attempt::Attempt;
@@ -9,11 +10,12 @@ use super::base::Base;
 use super::checkpoint::Checkpoint;
 use super::database::Pages;
 use super::files::{Located, Place, find};
+use super::judge::{Finding, weigh};
 use super::keys::NEWEST;
 use super::log::Entry;
 use super::scan::FIRST_ESTIMATED_SUB;
 use super::writes::Writes;
-use super::{Doubt, Remains, Report, SalvageError, Salvaged};
+use super::{Doubt, Remains, Report, SalvageError, Salvaged, Unconfirmed};
 use crate::buckets::{META, SmallBuckets};
 use crate::compaction::RecordState;
 use crate::meta::{CONSISTENT_INDEX, CompactionMarks};
@@ -23,11 +25,15 @@ impl Attempt<'_> {
     pub(super) fn conclude(mut self) -> Result<Salvaged, SalvageError> {
         let files = self.remains.files.clone();
         if !self.has_state() {
-            let (report, small) = (
-                Report { parts_at: self.report.parts_at, ..Report::default() },
-                SmallBuckets::empty(),
-            );
-            return Ok(Salvaged { report, small, records: Vec::new(), files });
+            let diverges_at_index = self.report.diverges_at_index;
+            return Ok(Salvaged {
+                report: Report { diverges_at_index, ..Report::default() },
+                small: SmallBuckets::empty(),
+                records: Arc::default(),
+                through: 0,
+                confirmed_small: None,
+                files,
+            });
         }
         let last = self.history.records.last().map_or(1, |record| record.main);
         self.report.revision = last.max(self.history.floor);
@@ -46,7 +52,7 @@ impl Attempt<'_> {
         self.find_lost_entries(&checkpoint)?;
 
         // Nobody must read or watch a history with wrong or missing records.
-        let Attempt { mut report, history, .. } = self;
+        let Attempt { remains, mut report, history, before_unconfirmed, .. } = self;
         let mut records = history.records;
         let is_flawed =
             |(record, state): (&Located, &RecordState)| state.is_live() && record.doubt.is_some();
@@ -61,14 +67,26 @@ impl Attempt<'_> {
             state => state == Some(NEWEST) && (!record.is_tombstone || record.main == compacted),
         });
         number_estimates(&mut records);
-        set_marks(&mut checkpoint.small, Some(compacted));
-        checkpoint.small.put(META, CONSISTENT_INDEX, checkpoint.index.to_be_bytes());
+        let stamped = |mut small: SmallBuckets, index: u64| {
+            set_marks(&mut small, Some(compacted));
+            small.put(META, CONSISTENT_INDEX, index.to_be_bytes());
+            small
+        };
+        let small = stamped(checkpoint.small, checkpoint.index);
+        report.unconfirmed = before_unconfirmed.as_ref().map(|(end, _)| {
+            let later = remains.log.entries().filter(|entry| entry.index > end.index);
+            let requests = later.filter(|entry| entry.changes_data()).count() as u64;
+            Unconfirmed { after_revision: end.revision, requests }
+        });
+        let confirmed = before_unconfirmed.filter(|(end, _)| compacted <= end.revision);
+        let confirmed_small = confirmed.map(|(end, small)| stamped(small, end.index));
         report.doubtful_keys.sort_unstable();
         let named = report.doubtful_keys.len();
         report.doubtful_keys.dedup_by(|one, other| one.0 == other.0);
         report.doubtful_count -= (named - report.doubtful_keys.len()) as u64;
         report.doubtful_keys.sort_by_key(|(_, doubt)| *doubt);
-        Ok(Salvaged { report, small: checkpoint.small, records, files })
+        let (records, through) = (Arc::new(records), i64::MAX);
+        Ok(Salvaged { report, small, records, through, confirmed_small, files })
     }
 
     /// How far the replays lead from a revision without a break.
@@ -86,7 +104,6 @@ impl Attempt<'_> {
                 !self.history.records.is_empty()
                     || database.is_tree_sound && database.applied_index > 0
             }
-            _ if !self.uses_database => !self.replays.is_empty(),
             // The database cannot continue from before its compaction.
             _ if self.replayed_from(self.history.floor) < database.compacted(self.pages) => false,
             Base::Empty => !self.replays.is_empty(),
@@ -97,6 +114,10 @@ impl Attempt<'_> {
     fn describe_base(&mut self) {
         let floor = self.history.floor;
         let text = match self.base {
+            Base::Backup(backup) if backup.is_assumed_source => {
+                weigh(Finding::AssumedSource, &mut self.report);
+                format!("the WAL begins with a restore, taken to be at revision {floor}")
+            }
             Base::Backup(_) => format!("the backup has the same history, up to revision {floor}"),
             Base::Empty => "the WAL begins with the cluster's first entry".to_owned(),
             Base::Database(_) if self.pages == Pages::Linked => {
@@ -170,14 +191,12 @@ impl Attempt<'_> {
         // A snapshot's freed pages can have later records, and so can a member restored from it.
         let is_snapshot =
             !self.remains.files.database(Place::Database).size_bytes().is_multiple_of(512);
-        let has_later = self.uses_database
-            && !is_snapshot
+        let has_later = !is_snapshot
             && !log.is_restored
             && database.records.last().is_some_and(|record| record.main > revision);
         self.report.contradicts_tree |= has_later || lacks_last && !is_sound;
         if is_unconfirmed || is_guessed || lacks_last || has_later {
-            let text = "the newest records may be incomplete, and the WAL does not confirm them";
-            self.report.doubts.push(text.to_owned());
+            weigh(Finding::UnconfirmedNewestRecords, &mut self.report);
         }
     }
 
@@ -186,44 +205,43 @@ impl Attempt<'_> {
         let last =
             all.max_by_key(|checkpoint| checkpoint.index).unwrap_or_else(Checkpoint::unknown);
         if last.lacks_users() {
-            let text = "any users and roles are lost, and the result has authentication turned off";
-            self.report.doubts.push(text.to_owned());
+            weigh(Finding::LostUsers, &mut self.report);
         } else if last.is_outdated {
-            self.report
-                .doubts
-                .push("the last changes of leases, users or roles may be missing".to_owned());
+            weigh(Finding::OutdatedUsers, &mut self.report);
         }
         if last.lacks_leases() {
-            let text = "the leases are from freed pages and the WAL; those without keys may differ";
-            self.report.notes.push(text.to_owned());
+            weigh(Finding::RebuiltLeases, &mut self.report);
         }
         last
     }
 
-    /// The committed entries that the result may lack.
+    /// The entries that the result may lack, and the highest revision that they can lead to.
     fn find_lost_entries(&mut self, checkpoint: &Checkpoint) -> Result<(), SalvageError> {
         let (log, revision) = (&self.remains.log, self.report.revision);
         let ends = self.replays.iter().map(|replay| &replay.end).chain(&self.history.claims);
         let reached = ends.filter(|end| end.revision == revision).map(|end| end.index).max();
         if reached.is_none() && self.report.is_consistent() && log.commit > 0 {
-            self.report
-                .doubts
-                .push("it is not known which entry has made the last revision".to_owned());
+            weigh(Finding::UnknownLastEntry, &mut self.report);
         }
         let reached = reached.unwrap_or(checkpoint.index);
         let (writing, harmless): (Vec<&Entry>, Vec<&Entry>) = log
             .entries()
             .filter(|entry| entry.index > reached)
             .partition(|entry| entry.changes_data());
-        self.report.lost_entries = log.commit.saturating_sub(reached + harmless.len() as u64);
+        let last = log.entries().next_back().map_or(0, |last| last.index).max(log.commit);
+        self.report.lost_entries = last.saturating_sub(reached + harmless.len() as u64);
+        let refused = self.last_match.filter(|_| !self.report.is_consistent());
+        self.report.highest_revision = revision
+            .saturating_add_unsigned(self.report.lost_entries)
+            .max(refused.map_or(0, |known| known.revision + log.writes_after(known.index)));
         for entry in writing {
             for (write, _) in Writes::of(&log.request(entry)?.request).writes {
                 self.report.doubt_key(write.range().0, Doubt::Outdated);
             }
         }
-        if log.ends_in_damage || log.entries().next_back().is_none_or(|last| last.index < reached) {
+        if log.unproven_end.is_none() && (1..reached).contains(&log.last_entry.1) {
             self.report.notes.push(format!(
-                "without the end of a WAL, it is not known whether writes followed revision {revision}"
+                "the WAL has lost its last entries, so writes may have followed revision {revision}"
             ));
         }
         Ok(())

@@ -86,7 +86,13 @@ impl Database {
                 scan.records[records.clone()].iter_mut().for_each(|record| record.link = link);
             }
         }
+        let padded = std::mem::take(&mut scan.padded);
         database.records = best_copies(scan, files, log)?;
+        let is_sound = database.is_tree_sound && database.damage.is_empty();
+        for record in &mut database.records {
+            let is_padded = is_sound && !record.is_replaced && padded.contains(&record.offset);
+            record.doubt.take_if(|_| is_padded || files.is_verified);
+        }
         let old = split_after(&database.records, database.compacted).0;
         database.has_lost_old_pages |=
             old.iter().any(|record| record.link != Link::Loose && record.is_replaced);
@@ -245,7 +251,8 @@ fn best_copies(
         if copies.iter().any(|copy| !copy.has_content_of(&copies[0])) {
             mark_wrong(copies, files, log)?;
         }
-        copies[0] = Located { is_compacted: leaves > copies.len(), ..best_copy(copies) };
+        copies[0] =
+            Located { is_compacted: leaves > copies.len(), ..best_copy(copies, files.is_verified) };
     }
     records.dedup_by_key(|record| record.revision());
     records.shrink_to_fit();
@@ -259,7 +266,7 @@ fn mark_wrong(copies: &mut [Located], files: &Files, log: &Log) -> Result<(), Sa
     for copy in copies.iter_mut().filter(|copy| !is_logged(copy)) {
         let bytes = files.read(copy)?;
         let content = copy.content(&bytes)?;
-        if has_logged || (files.check_value)(content.key, content.value) == ValueCheck::Damaged {
+        if has_logged || files.check(&content) == ValueCheck::Damaged {
             copy.doubt = Some(Doubt::Damaged);
         }
     }
@@ -267,9 +274,9 @@ fn mark_wrong(copies: &mut [Located], files: &Files, log: &Log) -> Result<(), Sa
 }
 
 /// Copies of a record differ if an overflow page of one was not written.
-fn best_copy(copies: &[Located]) -> Located {
+fn best_copy(copies: &[Located], is_verified: bool) -> Located {
     let first = copies[0];
-    if first.link != Link::Loose && !first.overflows && !first.is_damaged() {
+    if first.link != Link::Loose && (is_verified || !first.overflows && !first.is_damaged()) {
         return first;
     }
     let is_same_record = |copy: &&Located| {

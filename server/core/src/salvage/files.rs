@@ -117,7 +117,9 @@ pub(super) fn split_after(records: &[Located], main: i64) -> (&[Located], &[Loca
 }
 
 pub(super) struct Files {
-    pub(super) check_value: fn(&[u8], &[u8]) -> ValueCheck,
+    /// Whether a checksum proves all bytes of the database.
+    pub(super) is_verified: bool,
+    check_value: fn(&[u8], &[u8]) -> ValueCheck,
     database: Source,
     backup: Source,
     /// The file and its length.
@@ -132,7 +134,16 @@ impl Files {
         check_value: fn(&[u8], &[u8]) -> ValueCheck,
     ) -> Files {
         let backup = backup.unwrap_or_else(|| Arc::new(Vec::new()));
-        Files { check_value, database, backup, scratch: Mutex::new((scratch, 0)) }
+        let scratch = Mutex::new((scratch, 0));
+        Files { is_verified: false, check_value, database, backup, scratch }
+    }
+
+    /// What the format of a record's value shows.
+    pub(super) fn check(&self, content: &KeyValue<'_>) -> ValueCheck {
+        match (self.check_value)(content.key, content.value) {
+            ValueCheck::Damaged if self.is_verified => ValueCheck::Opaque,
+            check => check,
+        }
     }
 
     pub(super) fn database(&self, place: Place) -> &Source {

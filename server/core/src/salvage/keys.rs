@@ -8,6 +8,7 @@ use super::base::Base;
 use super::checkpoint::Checkpoint;
 use super::database::Pages;
 use super::files::{Link, Located, Place};
+use super::judge::{Finding, weigh};
 use super::{Doubt, SalvageError, ValueCheck};
 use crate::buckets::{LEASE, Lease};
 use crate::compaction::{LivenessBuilder, RecordState, TombstoneRule};
@@ -39,7 +40,7 @@ impl Attempt<'_> {
             let content = record.content(&bytes)?;
             checks.push(match self.is_compared(record) {
                 true => ValueCheck::Opaque,
-                false => (self.remains.files.check_value)(content.key, content.value),
+                false => self.remains.files.check(&content),
             });
         }
         let liveness = builder.finish();
@@ -57,11 +58,12 @@ impl Attempt<'_> {
     /// Finds the damage that well-formed pages hide.
     pub(super) fn compare_tree(&mut self, states: &[RecordState]) {
         let database = &self.remains.database;
-        if !database.is_tree_sound || !self.uses_database {
+        if !database.is_tree_sound {
             return;
         }
         let (found, compacted) = (database.revision(), database.compacted(Pages::Linked));
         let due = self.stored_revision.unwrap_or(found);
+        self.report.is_in_step = self.stored_revision == Some(found) && !self.is_contradicted;
         let (mut missing, mut altered, mut kept) = (0, 0, 0);
         for (record, _) in
             self.history.records.iter().zip(states).filter(|(_, state)| state.is_live())
@@ -184,9 +186,7 @@ impl Attempt<'_> {
             for id in &leases {
                 checkpoint.small.put(LEASE, &Lease::bucket_key(*id), made_up_lease(*id));
             }
-            self.report
-                .doubts
-                .push(format!("leases are lost, and get a TTL of one hour: {}", leases.len()));
+            weigh(Finding::LostLeases(leases.len()), &mut self.report);
         }
         Ok(())
     }

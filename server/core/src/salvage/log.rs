@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
+use std::fmt;
 
 use holdfast_bolt::PageSource;
 
@@ -15,7 +16,9 @@ use super::writes::{Writes, changes_access};
 use super::{MAX_ITEMS, SalvageError, Source};
 use crate::raftpb::{self, EntryKind};
 use crate::request::{EntryRequest, Payload, PayloadError};
-use crate::wal::{Record, SegmentReader, SnapshotRecord, WalMetadata, parse_segment_name};
+use crate::wal::{
+    Record, SEGMENT_BYTES, SegmentReader, SnapshotRecord, WalMetadata, parse_segment_name,
+};
 
 /// A segment has 64 MB and its last entry.
 const MAX_SEGMENT_BYTES: usize = 256 << 20;
@@ -52,6 +55,26 @@ impl Entry {
     }
 }
 
+/// Why the WAL's last entry may not be the member's last.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum UnprovenEnd {
+    NoFile,
+    /// The last segment is full, so etcd has begun another.
+    Closed,
+    /// Damage other than a torn write follows the last entry.
+    Damaged,
+}
+
+impl fmt::Display for UnprovenEnd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            UnprovenEnd::NoFile => "there is no WAL",
+            UnprovenEnd::Closed => "the last WAL file is full and the next one is missing",
+            UnprovenEnd::Damaged => "the end of the WAL cannot be read",
+        })
+    }
+}
+
 /// Splits entries after an index.
 pub(super) fn split_after(entries: &[Entry], index: u64) -> (&[Entry], &[Entry]) {
     entries.split_at(entries.partition_point(|entry| entry.index <= index))
@@ -60,7 +83,7 @@ pub(super) fn split_after(entries: &[Entry], index: u64) -> (&[Entry], &[Entry])
 #[derive(Default)]
 pub(super) struct Log {
     segments: Vec<(String, Source)>,
-    /// Rows of entries without a gap, in order. None is empty.
+    /// Entries without a gap, in order. No run is empty. The last may go beyond `commit`.
     pub(super) runs: Vec<Vec<Entry>>,
     /// The last entry that is known to be committed, whether or not it can be read.
     pub(super) commit: u64,
@@ -68,8 +91,13 @@ pub(super) struct Log {
     pub(super) last_snapshot: SnapshotRecord,
     /// Whether it begins as that of a restored member, whose database was not empty.
     pub(super) is_restored: bool,
-    /// Whether damage follows the last entry.
-    pub(super) ends_in_damage: bool,
+    pub(super) unproven_end: Option<UnprovenEnd>,
+    /// The term and the index of the last entry.
+    pub(super) last_entry: (u64, u64),
+    /// The index of the last request for users or roles.
+    pub(super) last_user_change: u64,
+    /// The first index of each term but the first, in order. Entries may be lost before each.
+    term_starts: Vec<u64>,
     /// The index and the revision of each request for a compaction.
     pub(super) compactions: Vec<(u64, i64)>,
     /// For each key and value that is put, the entry; `None` if there are several.
@@ -94,6 +122,8 @@ struct Reader {
     /// After damage or a leader's snapshot, the commit index before it.
     commit_at_break: Option<u64>,
     has_v2_data: bool,
+    /// Where the records of the last segment end.
+    end_offset: u64,
 }
 
 impl Log {
@@ -108,6 +138,9 @@ impl Log {
             let mut records = SegmentReader::new(&bytes, chain, number + 1 == segments.len());
             reader.segment((number, name), &bytes, &mut records);
             chain = Some(records.crc());
+            if number + 1 == segments.len() && reader.end_offset >= SEGMENT_BYTES {
+                reader.log.unproven_end.get_or_insert(UnprovenEnd::Closed);
+            }
             if records.offset() == 0 || reader.commit_at_break.is_some() {
                 let first_index = parse_segment_name(name).map_or(0, |(_, index)| index);
                 named = named.max(first_index.saturating_sub(1));
@@ -119,6 +152,14 @@ impl Log {
         let Reader { mut log, entries, has_v2_data, .. } = reader;
         let runs = entries.chunk_by(|entry, next| entry.index + 1 == next.index);
         log.runs = runs.map(<[Entry]>::to_vec).collect();
+        // The entries of term 1 only name the first members.
+        let pairs = entries.windows(2).filter(|pair| (2..pair[1].term).contains(&pair[0].term));
+        log.term_starts = pairs.map(|pair| pair[1].index).collect();
+        log.last_entry = entries.last().map_or((0, 0), |last| (last.term, last.index));
+        log.last_user_change = log.last_user_change.min(log.last_entry.1);
+        if segments.is_empty() {
+            log.unproven_end = Some(UnprovenEnd::NoFile);
+        }
         (log.segments, log.commit) = (segments, log.commit.max(named).min(MAX_INDEX));
         if has_v2_data {
             log.notes
@@ -127,29 +168,49 @@ impl Log {
         Ok(log)
     }
 
-    /// Drops the entries that other members may have replaced. A member that is alone commits all
-    /// that it has written.
-    pub(super) fn keep_committed(&mut self, (applied, term): (u64, u64), is_alone: bool) {
+    /// Raises `commit` to what the database has applied. A member that is alone commits all that
+    /// it has written. Later entries stay up to the last one that changes data.
+    pub(super) fn find_commit(&mut self, (applied, term): (u64, u64), is_alone: bool) {
         // The lost end of the WAL may have replaced entries.
         if self.entries().next_back().is_some_and(|last| last.index < applied && last.term < term) {
-            self.drop_uncommitted();
+            self.drop_after(self.commit);
         }
         let last = self.entries().next_back().filter(|_| is_alone).map_or(0, |entry| entry.index);
         self.commit = self.commit.max(applied).max(last);
+        let last = self.entries().rfind(|entry| entry.changes_data());
+        self.drop_after(last.map_or(0, |entry| entry.index).max(self.commit));
+    }
+
+    /// Drops the entries after `commit`, because another leader has written others.
+    pub(super) fn drop_replaced(&mut self) {
         let is_dropped = |entry: &&Entry| entry.index > self.commit && entry.changes_data();
         let dropped = self.entries().filter(is_dropped).count();
         if dropped > 0 {
             self.notes.push(format!(
-                "requests at the end of the WAL are left out, because only other members can tell \
-                 whether they were committed: {dropped}"
+                "unconfirmed requests at the end of the WAL are left out, because the cluster has \
+                 gone on without them: {dropped}"
             ));
         }
-        self.drop_uncommitted();
+        self.drop_after(self.commit);
     }
 
-    fn drop_uncommitted(&mut self) {
-        self.runs.iter_mut().for_each(|run| run.retain(|entry| entry.index <= self.commit));
+    fn drop_after(&mut self, index: u64) {
+        self.runs.iter_mut().for_each(|run| run.retain(|entry| entry.index <= index));
         self.runs.retain(|run| !run.is_empty());
+    }
+
+    /// The indexes up to `through` at which a term follows another.
+    pub(super) fn term_starts(&self, through: u64) -> &[u64] {
+        &self.term_starts[..self.term_starts.partition_point(|start| *start <= through)]
+    }
+
+    /// How many revisions the entries after an index can have made, with those that are lost.
+    pub(super) fn writes_after(&self, index: u64) -> i64 {
+        let last = self.entries().next_back().map_or(0, |last| last.index).max(self.commit);
+        let is_harmless = |entry: &&Entry| !matches!(entry.kind, Kind::Keys | Kind::Lease);
+        let harmless = self.entries().filter(|entry| entry.index > index).filter(is_harmless);
+        let writes = last.saturating_sub(index + harmless.count() as u64);
+        i64::try_from(writes).unwrap_or(MAX_REVISION)
     }
 
     /// Whether it begins with a new, empty cluster.
@@ -169,14 +230,6 @@ impl Log {
     /// The index of the one entry that puts a record's key and value.
     pub(super) fn only_put(&self, record: &Located) -> Option<u64> {
         self.puts.get(&record.fingerprint).copied().flatten().filter(|_| !record.is_tombstone)
-    }
-
-    /// The last entry of a term that is nearest to this one. A restart ends a term, and then
-    /// applies the last entries of that term again.
-    pub(super) fn restart_near(&self, index: u64) -> Option<u64> {
-        let pairs = self.runs.iter().flat_map(|run| run.windows(2));
-        let ends = pairs.filter(|pair| pair[0].term < pair[1].term).map(|pair| pair[0].index);
-        ends.min_by_key(|end| end.abs_diff(index))
     }
 
     pub(super) fn term_at(&self, index: u64) -> Option<u64> {
@@ -217,6 +270,9 @@ impl Log {
             self.compactions.push((index, compaction.revision.max(-1)));
             return Kind::Compaction;
         }
+        if changes_access(request) && request.alarm.is_none() {
+            self.last_user_change = index;
+        }
         match () {
             () if !all.writes.is_empty() => Kind::Keys,
             () if request.lease_grant.is_some() || request.lease_revoke.is_some() => Kind::Lease,
@@ -238,6 +294,7 @@ impl Reader {
         let (file, mut is_in_damage) = (format!("WAL {name}"), false);
         loop {
             let offset = records.offset();
+            self.end_offset = offset;
             let damage = match records.next_record() {
                 Ok(Some(record)) => {
                     is_in_damage = false;
@@ -253,7 +310,6 @@ impl Reader {
                 None if !goes_on => return,
                 None => format!("zeros at byte {offset}, before further entries"),
                 Some(damage) if damage.torn && !records.clone().skip_damage() => {
-                    self.log.ends_in_damage = true;
                     return self
                         .log
                         .notes
@@ -265,7 +321,7 @@ impl Reader {
                 add_line(&mut self.log.damage, &file, finding);
             }
             self.commit_at_break.get_or_insert(self.log.commit);
-            self.log.ends_in_damage = true;
+            self.log.unproven_end = Some(UnprovenEnd::Damaged);
             if !goes_on {
                 return;
             }
@@ -322,7 +378,7 @@ impl Reader {
                     Kind::Other
                 }
                 Err(_) => {
-                    self.log.ends_in_damage = true;
+                    self.log.unproven_end = Some(UnprovenEnd::Damaged);
                     let finding = format_args!("entry {index} has no request that is known here");
                     return add_line(&mut self.log.damage, "WAL", finding);
                 }
@@ -331,6 +387,6 @@ impl Reader {
         let offset = data.as_ptr().addr().wrapping_sub(bytes.as_ptr().addr());
         let [offset, len] = [offset, data.len()].map(|size| u32::try_from(size).unwrap_or(0));
         self.entries.push(Entry { index, kind, term, segment, offset, len });
-        self.log.ends_in_damage = false;
+        self.log.unproven_end = None;
     }
 }

@@ -84,6 +84,11 @@ impl Machine {
         exclusive(&self.storage.records).insert(record.revision(), record);
     }
 
+    pub(super) fn small_buckets(&self) -> Result<SmallBuckets, BackendError> {
+        self.store.backend().commit()?;
+        Ok(shared(&self.storage.small).clone())
+    }
+
     pub(super) fn into_small_buckets(self) -> Result<SmallBuckets, BackendError> {
         self.store.backend().commit()?;
         Ok(std::mem::take(&mut *exclusive(&self.storage.small)))

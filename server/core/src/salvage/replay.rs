@@ -2,8 +2,10 @@
 //!
 //! One key that is wrongly there or missing can turn a compare, and so shift all later revisions.
 //! Therefore a replay stops at the first record that contradicts it, and keeps only what an equal
-//! record has confirmed.
+//! record has confirmed. After the last such record, the revisions that compares name are the only
+//! check: a client has read each of them from its key.
 
+use holdfast_api::etcdserverpb::InternalRaftRequest;
 use holdfast_api::mvccpb::Event;
 use holdfast_api::mvccpb::event::EventType;
 
@@ -11,7 +13,7 @@ use super::access::{Access, Permission};
 use super::anchor::Anchor;
 use super::audit::Audited;
 use super::checkpoint::Checkpoint;
-use super::files::{Located, Place, find, split_after};
+use super::files::{Fingerprint, Located, Place, find, split_after};
 use super::log::{Entry, Kind};
 use super::machine::Machine;
 use super::writes::Writes;
@@ -35,13 +37,27 @@ pub(super) struct Replayed {
     pub(super) skipped: Vec<(Vec<u8>, Doubt)>,
     /// Whether any permission was not known.
     pub(super) has_guessed: bool,
+    /// The last entry whose records equal surviving ones, or else the anchor.
+    pub(super) last_match: Anchor,
+    /// The compares since then that name a revision which their key did not have.
+    pub(super) unknown: Vec<UnknownRevision>,
+    /// The state before the entries that nothing confirms as committed.
+    pub(super) before_unconfirmed: Option<(Anchor, SmallBuckets)>,
     pub(super) outcome: Outcome,
+}
+
+pub(super) struct UnknownRevision {
+    pub(super) index: u64,
+    pub(super) key: Vec<u8>,
+    pub(super) revision: i64,
+    /// For the first one: by how much it is above the revision that the replay has given the key.
+    pub(super) offset: i64,
 }
 
 pub(super) enum Outcome {
     /// All entries were applied.
     Finished(SmallBuckets),
-    /// The surviving records of this entry's revision are others.
+    /// The database or the backup has different records for this entry's revision.
     Contradicted(Anchor),
 }
 
@@ -49,8 +65,10 @@ pub(super) struct Replay<'a> {
     pub(super) remains: &'a Remains,
     /// The records so far.
     pub(super) survivors: &'a [Located],
-    /// Whether they are all, up to the database's consistent index.
+    /// Whether no record is missing up to the database's consistent index.
     pub(super) is_complete: bool,
+    /// False if a sound tree gives the revisions, whatever a client has named.
+    pub(super) checks_compares: bool,
     pub(super) checkpoint: &'a Checkpoint,
     pub(super) access: &'a Access,
 }
@@ -64,6 +82,9 @@ impl Replay<'_> {
         replayed: &mut Replayed,
     ) -> Result<Vec<Event>, SalvageError> {
         let request = self.remains.log.request(entry)?;
+        if self.checks_compares {
+            replayed.check_compares(entry.index, &request.request);
+        }
         match self.access.permission(machine, entry.index, &request) {
             Permission::Granted => return Ok(machine.apply(&request)?),
             Permission::Skipped => return Ok(Vec::new()),
@@ -118,10 +139,17 @@ impl Replay<'_> {
             outcome: Outcome::Contradicted(anchor),
             skipped: Vec::new(),
             has_guessed: false,
+            last_match: anchor,
+            unknown: Vec::new(),
+            before_unconfirmed: None,
         };
-        let mut confirmed_end = anchor;
         for entry in entries {
-            let events = match entry.changes_data() || entry.kind == Kind::Compaction {
+            let is_committed = entry.index <= remains.log.commit;
+            if !is_committed && replayed.before_unconfirmed.is_none() {
+                replayed.before_unconfirmed = Some((replayed.end, machine.small_buckets()?));
+            }
+            let compacts = entry.kind == Kind::Compaction && is_committed;
+            let events = match entry.changes_data() || compacts {
                 true => self.apply(&mut machine, entry, &mut replayed)?,
                 false => Vec::new(),
             };
@@ -132,15 +160,16 @@ impl Replay<'_> {
                 && self.is_complete
                 && (1..events.len() as u64).contains(&(replayed.confirmed - before));
             if !agrees || is_wrong_guess {
-                replayed
-                    .records
-                    .truncate(split_after(&replayed.records, confirmed_end.revision).0.len());
-                let (end, outcome) = (confirmed_end, Outcome::Contradicted(replayed.end));
+                remains.is_tail_disputed.update(|is_disputed| is_disputed || !is_committed);
+                let (end, outcome) = (replayed.last_match, Outcome::Contradicted(replayed.end));
+                replayed.records.truncate(split_after(&replayed.records, end.revision).0.len());
                 return Ok(Replayed {
                     end,
                     outcome,
                     confirmed: before,
                     stored_revision: None,
+                    unknown: Vec::new(),
+                    before_unconfirmed: None,
                     ..replayed
                 });
             }
@@ -151,7 +180,8 @@ impl Replay<'_> {
                 .take(events.len())
                 .for_each(|record| machine.keep(*record));
             if replayed.confirmed > before {
-                confirmed_end = replayed.end;
+                (replayed.last_match, replayed.before_unconfirmed) = (replayed.end, None);
+                replayed.unknown.clear();
             }
             if entry.index == applied {
                 replayed.stored_revision = Some(revision);
@@ -162,6 +192,21 @@ impl Replay<'_> {
 }
 
 impl Replayed {
+    /// Notes each revision after the anchor that a request names for a key which did not get it.
+    fn check_compares(&mut self, index: u64, request: &InternalRaftRequest) {
+        let first = self.records.first().map_or(self.end.revision + 1, |record| record.main);
+        for (key, revision) in Writes::of(request).named_revisions() {
+            let written = split_after(split_after(&self.records, revision).0, revision - 1).1;
+            let checksum = Fingerprint::of(key, &[]).key;
+            if revision >= first && written.iter().all(|one| one.fingerprint.key != checksum) {
+                let mut own = self.records.iter().rev().take_while(|_| self.unknown.is_empty());
+                let own = own.find(|record| record.fingerprint.key == checksum);
+                let offset = own.map_or(0, |record| revision - record.main);
+                self.unknown.push(UnknownRevision { index, key: key.to_vec(), revision, offset });
+            }
+        }
+    }
+
     /// Adds the records of the last revision. Returns false if a survivor contradicts them.
     fn add(
         &mut self,

@@ -16,7 +16,7 @@ const MAX_LINES: usize = 5;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// It is the member's state at its revision, and no later write is known.
+    /// It is the member's state at its revision, and the WAL's end shows that none followed.
     Exact,
     /// Something is lost or doubtful.
     Partial,
@@ -72,8 +72,20 @@ impl fmt::Display for Doubt {
     }
 }
 
+/// The entries after the last recorded commit that a result contains. The last acknowledged write
+/// is usually among them.
+#[non_exhaustive]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Unconfirmed {
+    /// The revision before them.
+    pub after_revision: i64,
+    /// How many of them change keys, leases or users.
+    pub requests: u64,
+}
+
 /// The findings of a salvage. The texts contain no keys and no values.
 #[derive(Debug, Clone, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent findings")]
 pub struct Report {
     /// The revision of the result; 0 if there is none.
     pub revision: i64,
@@ -87,7 +99,7 @@ pub struct Report {
     pub notes: Vec<String>,
     /// Keys that were last written in these revisions may be missing or outdated.
     pub lost_revisions: Vec<RangeInclusive<i64>>,
-    /// The entries after the result that the member had committed, and that cannot be applied.
+    /// The entries after the result that cannot be applied.
     pub lost_entries: u64,
     /// Doubts that concern no single key.
     pub doubts: Vec<String>,
@@ -108,7 +120,25 @@ pub struct Report {
     /// Whether the result is no state that the member ever had, or may not be.
     pub(super) is_mixed: bool,
     /// The entry at which a replay from a base outside the database was contradicted.
-    pub(super) parts_at: Option<u64>,
+    pub(super) diverges_at_index: Option<u64>,
+    /// Whether no replay was contradicted, and the last has met the database at its revision.
+    pub(super) is_in_step: bool,
+    /// Whether the WAL does not end in an open segment.
+    pub(super) is_end_unproven: bool,
+    /// By how much the first unknown revision in a request is above the one that the replay gave.
+    pub(super) revision_offset: i64,
+    /// The entries in the result that only other members could confirm.
+    #[doc(hidden)]
+    pub unconfirmed: Option<Unconfirmed>,
+    /// The highest revision that the member may hold; `i64::MAX` if nothing limits it.
+    #[doc(hidden)]
+    pub highest_revision: i64,
+    /// The term and the index of the WAL's last entry.
+    #[doc(hidden)]
+    pub last_entry: (u64, u64),
+    /// The index of the WAL's last request for users or roles; 0: there is none.
+    #[doc(hidden)]
+    pub last_user_change: u64,
     /// Whether the WAL or the revisions show that the database's tree is wrong.
     pub contradicts_tree: bool,
     /// Whether the result begins with all records of the backup.
@@ -120,7 +150,7 @@ impl Report {
     pub fn verdict(&self) -> Verdict {
         match self.revision {
             0 => Verdict::Nothing,
-            _ if self.is_consistent() && self.lost_entries == 0 => Verdict::Exact,
+            _ if self.is_complete() && !self.is_end_unproven => Verdict::Exact,
             _ => Verdict::Partial,
         }
     }
@@ -128,6 +158,11 @@ impl Report {
     /// Whether the result is the member's state at its revision. Later writes may be lost.
     pub fn is_consistent(&self) -> bool {
         self.revision > 0 && !self.is_mixed && self.doubts.is_empty()
+    }
+
+    /// Whether it is a true state with all entries that can be read.
+    pub(super) fn is_complete(&self) -> bool {
+        self.is_consistent() && self.lost_entries == 0
     }
 
     pub(super) fn doubt_key(&mut self, key: &[u8], doubt: Doubt) {

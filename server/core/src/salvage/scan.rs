@@ -1,5 +1,6 @@
 //! Collects the records and the nodes of the bucket `key` from all pages of a file, freed or not.
 
+use std::collections::HashSet;
 use std::ops::Range;
 
 use holdfast_bolt::{RawFile, RawNode};
@@ -46,6 +47,8 @@ pub(super) struct Scan {
     pub(super) roots: Vec<u64>,
     /// The entries of all leaves of the bucket `lease`.
     pub(super) leases: Entries,
+    /// The offsets of the records that are doubted only for zeros such as an archive has.
+    pub(super) padded: HashSet<u64>,
 }
 
 impl Scan {
@@ -106,9 +109,13 @@ impl Scan {
             let has_zeros = place == Place::Database
                 && has_blank_part(leaf.bytes(), &value, page_size)
                 && !is_zero(content.value);
+            let offset = leaf.offset() + value.start as u64;
+            if has_zeros && !has_lost_page(leaf.bytes(), &value, page_size) {
+                self.padded.insert(offset);
+            }
             self.records.push(Located {
                 place,
-                offset: leaf.offset() + value.start as u64,
+                offset,
                 len: u32::try_from(value.len()).unwrap_or(u32::MAX),
                 overflows,
                 doubt: has_zeros.then_some(Doubt::Damaged),
@@ -118,6 +125,7 @@ impl Scan {
         for record in &mut self.records[start..] {
             if record.offset + u64::from(record.len) - leaf.offset() > foreign as u64 {
                 record.doubt = Some(Doubt::Damaged);
+                self.padded.remove(&record.offset);
             }
         }
         let records = start..sound.unwrap_or(self.records.len());
@@ -168,6 +176,17 @@ fn has_blank_part(leaf: &[u8], value: &Range<usize>, page_size: usize) -> bool {
         return false;
     };
     rest.chunks_exact(page_size).chain(rest.rchunks_exact(TRAILING_ZEROS).take(1)).any(is_zero)
+}
+
+/// Whether a value's zeros begin where a page does. Its own zeros begin anywhere.
+fn has_lost_page(leaf: &[u8], value: &Range<usize>, page_size: usize) -> bool {
+    let is_blank = |bytes: Range<usize>| leaf.get(bytes).is_some_and(is_zero);
+    (value.start.next_multiple_of(page_size)..value.end).step_by(page_size).any(|start| {
+        let end = value.end.min(start + page_size);
+        end - start >= TRAILING_ZEROS
+            && is_blank(start..end)
+            && !is_blank(start.saturating_sub(4)..start)
+    })
 }
 
 fn is_zero(bytes: &[u8]) -> bool {

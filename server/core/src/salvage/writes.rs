@@ -72,6 +72,20 @@ impl<'a> Writes<'a> {
         })
     }
 
+    /// The keys that a compare expects to have a certain mod revision, with that revision.
+    pub(super) fn named_revisions(&self) -> impl Iterator<Item = (&'a [u8], i64)> {
+        self.compares.iter().filter_map(|compare| match compare.target_union {
+            Some(TargetUnion::ModRevision(revision @ 1..))
+                if compare.target == CompareTarget::Mod as i32
+                    && compare.result == CompareResult::Equal as i32
+                    && compare.range_end.is_empty() =>
+            {
+                Some((&*compare.key, revision))
+            }
+            _ => None,
+        })
+    }
+
     /// Whether one of them can have made the record, which has this key.
     pub(super) fn can_give(&self, key: &[u8], record: &Located) -> bool {
         self.writes.iter().any(|(write, _)| match write {

@@ -59,6 +59,19 @@ impl Member {
         Member::run_with_loss(seed, usize::MAX)
     }
 
+    /// The WAL loses an entry that the database has applied, and the next term uses its index.
+    pub(super) fn run_with_lost_entry(seed: u64) -> Member {
+        let mut member = Member::run(seed);
+        member.restart = 20 + member.random.below(600);
+        member.entries[member.restart].clear();
+        member
+    }
+
+    /// The index of the first entry of the second term.
+    pub(super) fn new_term_index(&self) -> usize {
+        self.restart + 1
+    }
+
     /// After the entry `restart`, the member starts on a database that has only its last records.
     pub(super) fn run_with_loss(seed: u64, restart: usize) -> Member {
         let (mut random, disk) = (Random::new(seed), SharedDisk::new(MemoryDisk::new()));
@@ -246,11 +259,20 @@ impl Member {
 
     /// A segment with the entries after the index `after`, up to `last`.
     pub(super) fn wal(&self, after: usize, last: usize) -> Vec<u8> {
-        let mut wal = WalEncoder::new(0, WalMetadata { node_id: 1, cluster_id: 1 });
+        self.wal_of(1, after, last, last)
+    }
+
+    /// That of a member which is not the only voter, and has recorded commits up to `commit`.
+    pub(super) fn wal_of_follower(&self, after: usize, last: usize, commit: usize) -> Vec<u8> {
+        self.wal_of(2, after, last, commit)
+    }
+
+    fn wal_of(&self, node_id: u64, after: usize, last: usize, commit: usize) -> Vec<u8> {
+        let mut wal = WalEncoder::new(0, WalMetadata { node_id, cluster_id: 1 });
         for (index, data) in (1..).zip(&self.entries).take(last).skip(after) {
             let term = 2 + u64::from(index > self.restart as u64);
             wal.entry(&Entry { kind: EntryKind::Normal, term, index, data });
-            wal.hard_state(HardState { term, vote: 1, commit: index });
+            wal.hard_state(HardState { term, vote: 1, commit: index.min(commit as u64) });
         }
         wal.bytes().to_vec()
     }

@@ -112,6 +112,22 @@ impl Expectation {
         self.certain = if has_lease && !is_admin { Certain::Nothing } else { certain };
     }
 
+    /// A request may be lost here, so the earlier ones no longer tell what the key has.
+    pub(super) fn forget(&mut self) {
+        let Expectation { after, is_replaced, may_have_ended, .. } = *self;
+        *self = Expectation { after, is_replaced, may_have_ended, ..Expectation::default() };
+    }
+
+    /// Whether the requests certainly give something else than this record, or than no record.
+    pub(super) fn rules_out(&self, record: Option<Fingerprint>) -> bool {
+        self.is_proven(record.is_some())
+            && match self.expected {
+                Expected::Put { fingerprint, .. } => record != Some(fingerprint),
+                Expected::Absent => record.is_some(),
+                Expected::Untouched | Expected::Unknown { .. } => false,
+            }
+    }
+
     /// Whether the WAL puts it, and has nothing that would explain its absence.
     pub(super) fn is_only_put(&self) -> bool {
         matches!(self.expected, Expected::Put { .. }) && !self.may_have_ended
