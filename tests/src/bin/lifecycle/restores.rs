@@ -145,7 +145,17 @@ impl Life {
         let mut args = vec!["restore", "--name=default", "--data-dir", data_dir];
         args.extend(["--peer-url", peer_url, if bumps { "--bump=auto" } else { "--bump=none" }]);
         args.extend(flags.iter().map(String::as_str));
-        let output = self.holdfast(&args).await;
+        let mut command = self.site.command(&self.production.agents[0].config(), &args);
+        // A new machine's clock can be wrong. It serves only `--time`, a bump, and S3's signatures.
+        let may_be_wrong =
+            !bumps && self.site.buckets.is_none() && !matches!(choice.point, Point::Time(_));
+        let days = [0, -3, 0, 3][self.model.states.len() % 4];
+        if may_be_wrong && days != 0 {
+            self.site.note(&format!("  the restoring machine's clock is {days:+} days off"));
+            let seconds = self.site.ahead.as_secs().cast_signed() + days * 86_400;
+            site::fake_time(&mut command).env("FAKETIME", format!("{seconds:+}"));
+        }
+        let output = site::run(command).await;
         if output.succeeded {
             return Ok(Some(output));
         }

@@ -31,7 +31,7 @@ pub(crate) struct Site {
     /// Whether the agents store the files of their nodes.
     pub(crate) has_files: bool,
     /// How far all clocks are ahead of the machine's.
-    ahead: Duration,
+    pub(crate) ahead: Duration,
     /// The seconds by which the agents' clock is wrong.
     skew: i64,
     began: Instant,
