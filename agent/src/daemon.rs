@@ -12,3 +12,4 @@ pub mod reload;
 pub mod run;
 pub mod socket;
 mod summary;
+mod users;

@@ -9,4 +9,5 @@ pub mod member;
 pub mod progress;
 pub mod stream;
 pub mod survey;
+pub(crate) mod users;
 pub(crate) mod v2;

@@ -8,7 +8,6 @@ use crate::context::{Context, describe};
 use crate::process::{RESTART_PAUSE, child};
 use crate::state::{LastRecovery, Record, Server};
 use crate::status::Phase;
-use holdfast_agent::daemon::socket::{Answer, Request, ask};
 use holdfast_agent::report::hooks;
 use holdfast_agent::report::state::{AgentState, STATE_FILE, StateError};
 use holdfast_vault::Vault;
@@ -42,7 +41,6 @@ impl Sidecar {
                 tokio::join!(
                     keep_agent(&context, &mut agent),
                     keep_claim(&context),
-                    back_up_users(&context),
                     report_recovery(&context)
                 )
             };
@@ -151,28 +149,6 @@ async fn keep_claim(context: &Context) {
                 .ok();
         }
         sleep(context.settings.agent.timings.chain_poll).await;
-    }
-}
-
-/// The revision log has no users. Without a snapshot after each change, a recovery could bring a
-/// deleted user back, or switch authentication off.
-async fn back_up_users(context: &Context) {
-    let (config, Some(server)) = (&context.settings.agent, context.status.get().server) else {
-        return;
-    };
-    let users = || (server.is_auth_enabled(), server.auth_revision());
-    // What the vault has is not known, so a cluster with users gets a snapshot in any case.
-    let mut stored = Some(users()).filter(|(is_enabled, _)| !is_enabled);
-    loop {
-        sleep(config.revision_log.unwrap_or_default().recovery_point).await;
-        let present = Some(users());
-        if present != stored && is_leader(context) {
-            let request = Request::Round { vault: config.vault.url.clone(), take_over: false };
-            if let Ok(Answer::Round(_)) = ask(&config.state_directory, &request).await {
-                stored = present;
-            }
-            sleep(config.schedule.retry_after).await;
-        }
     }
 }
 

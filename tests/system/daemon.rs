@@ -41,5 +41,6 @@ mod store;
 mod succession;
 mod trust;
 mod two_agents;
+mod users;
 mod versions;
 mod watch_bugs;

@@ -1,6 +1,6 @@
 //! The work that goes on beside the jobs: the revision log, and the stores, each on a thread.
 
-use super::preflight;
+use super::{preflight, users};
 use crate::context::Context;
 use crate::log::{self, LogLink};
 use crate::report::outage::set_outage;
@@ -48,7 +48,8 @@ impl Background {
                 files::keep(context, &link),
             );
             let record = nodes::keep(context, &link);
-            shutdown.unless(futures::future::join3(all, record, watch_hook_program(context))).await;
+            let (hook, users) = (watch_hook_program(context), users::watch(context, &link));
+            shutdown.unless(futures::future::join4(all, record, hook, users)).await;
             nodes::leave(context).await;
         });
         background

@@ -5,12 +5,11 @@
 
 use crate::etcd::leases::{self, KnownLeases};
 use crate::etcd::member::MemberStatus;
+use crate::etcd::users::Users;
 use crate::snapshot::audit::AuditError;
 use holdfast_api::client::{ClientError, Member};
-use holdfast_api::etcdserverpb::{
-    AuthRoleListRequest, AuthStatusRequest, AuthUserListRequest, MemberListRequest,
-};
-use holdfast_core::buckets::{AUTH, LEASE, Lease, META, SmallBuckets};
+use holdfast_api::etcdserverpb::{AuthRoleListRequest, AuthUserListRequest, MemberListRequest};
+use holdfast_core::buckets::{LEASE, Lease, META, SmallBuckets};
 use holdfast_core::meta::{CONSISTENT_INDEX, FINISHED_COMPACT_REV, SCHEDULED_COMPACT_REV};
 use holdfast_core::revision::Revision;
 use holdfast_core::versions::{V3_5, is_before};
@@ -78,7 +77,7 @@ async fn changed(
         let unknown = "etcd 3.4 does not tell whether users or roles have changed";
         (has_accounts(member, facts).await?, unknown)
     } else {
-        (has_auth_changed(member, facts, small).await?, "users or roles have changed")
+        (Users::ask(member).await? != Users::stored(facts, small), "users or roles have changed")
     };
     let listed = member
         .check("MemberList", member.cluster().member_list(MemberListRequest::default()).await)?;
@@ -99,19 +98,6 @@ async fn changed(
         (!status.errors.is_empty() || !facts.alarms.is_empty(), "there is or was an alarm"),
     ];
     Ok(changes.into_iter().find_map(|(changed, what)| changed.then_some(what)))
-}
-
-async fn has_auth_changed(
-    member: &Member,
-    facts: &Facts,
-    small: &SmallBuckets,
-) -> Result<bool, ClientError> {
-    let auth = member.check("AuthStatus", member.auth().auth_status(AuthStatusRequest {}).await)?;
-    let revision = small
-        .get(AUTH, b"authRevision")
-        .and_then(|bytes| bytes.try_into().ok())
-        .map_or(1, u64::from_be_bytes);
-    Ok((auth.enabled, auth.auth_revision) != (facts.auth_enabled, revision))
 }
 
 /// Whether the snapshot or the cluster has users or roles. Without `AuthStatus`, a new password

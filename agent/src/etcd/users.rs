@@ -1,0 +1,63 @@
+//! Tells whether users or roles have changed. No revision shows that, so the log does not have it.
+
+use holdfast_api::client::{ClientError, Member};
+use holdfast_api::etcdserverpb::{
+    AuthRoleGetRequest, AuthRoleListRequest, AuthStatusRequest, AuthUserGetRequest,
+    AuthUserListRequest,
+};
+use holdfast_core::buckets::{AUTH, SmallBuckets};
+use holdfast_vault::proto::Facts;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+/// The users, and the roles, whose grants are asked of etcd 3.4. Each takes a raft entry.
+const MAX_ASKED: usize = 32;
+
+/// A value that changes with the users and roles.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Users {
+    /// Whether authentication is on, and the number that each change raises.
+    Revision(bool, u64),
+    /// etcd 3.4 tells no such number. This digest of names and grants misses a new password.
+    Digest(u64),
+}
+
+impl Users {
+    /// Those of a cluster that has never had any.
+    pub(crate) const NONE: Users = Users::Revision(false, 1);
+
+    /// Those of a snapshot.
+    pub(crate) fn stored(facts: &Facts, small: &SmallBuckets) -> Users {
+        let revision = small.get(AUTH, b"authRevision").and_then(|bytes| bytes.try_into().ok());
+        Users::Revision(facts.auth_enabled, revision.map_or(1, u64::from_be_bytes))
+    }
+
+    /// Those of a running cluster.
+    pub(crate) async fn ask(member: &Member) -> Result<Users, ClientError> {
+        match member.check("AuthStatus", member.auth().auth_status(AuthStatusRequest {}).await) {
+            Ok(status) => Ok(Users::Revision(status.enabled, status.auth_revision)),
+            Err(error) if error.code() == Some(tonic::Code::Unimplemented) => digest(member).await,
+            Err(error) => Err(error),
+        }
+    }
+}
+
+async fn digest(member: &Member) -> Result<Users, ClientError> {
+    let (mut auth, mut hasher) = (member.auth(), DefaultHasher::new());
+    let users = member.check("UserList", auth.user_list(AuthUserListRequest {}).await)?.users;
+    let roles = member.check("RoleList", auth.role_list(AuthRoleListRequest {}).await)?.roles;
+    if users.is_empty() && roles.is_empty() {
+        return Ok(Users::NONE);
+    }
+    (&users, &roles).hash(&mut hasher);
+    for name in users.into_iter().take(MAX_ASKED) {
+        let user = member.check("UserGet", auth.user_get(AuthUserGetRequest { name }).await)?;
+        user.roles.hash(&mut hasher);
+    }
+    for role in roles.into_iter().take(MAX_ASKED) {
+        let role = member.check("RoleGet", auth.role_get(AuthRoleGetRequest { role }).await)?;
+        for grant in role.perm {
+            (grant.perm_type, grant.key, grant.range_end).hash(&mut hasher);
+        }
+    }
+    Ok(Users::Digest(hasher.finish()))
+}
