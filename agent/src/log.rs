@@ -125,6 +125,24 @@ pub fn spooled(state_directory: &Path, cluster: ClusterId) -> Vec<Place> {
     found.into_iter().map(|(place, _)| place).collect()
 }
 
+/// The last revision that the spool of a state directory has in the vault's present timeline.
+#[doc(hidden)]
+pub async fn last_spooled_revision(state_directory: &Path, vault: &Vault) -> Option<i64> {
+    let (access, head) = (vault.access(), vault.head());
+    let (folder, lineage) =
+        (spool_folder(state_directory, access.cluster()), head.lineage.as_ref()?);
+    let mut places = spooled(state_directory, access.cluster());
+    places.sort_unstable();
+    for place in places.into_iter().rev() {
+        // An object that does not open is never uploaded.
+        let Some(bytes) = spool::read_file(&folder, place) else { continue };
+        let Ok(object) = access.open_log(place, bytes).await else { continue };
+        let position = object.position;
+        return (position.lineage_id == lineage.lineage_id).then_some(position.through_revision);
+    }
+    None
+}
+
 /// Stores what an agent that has ended left in its spool.
 ///
 /// # Errors

@@ -4,6 +4,8 @@
 //! error contains a secret. The agent opens its vault only together with the witness in its state
 //! file, so it never writes to a store that is behind it.
 
+#[doc(hidden)]
+pub mod candidates;
 pub mod damage;
 pub mod findings;
 pub mod keys;

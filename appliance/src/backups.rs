@@ -5,11 +5,14 @@ use crate::decide::VaultState;
 use crate::settings::Settings;
 use crate::state::{Data, MemberState, Source};
 use anyhow::{anyhow, bail};
+use holdfast_agent::log::{last_spooled_revision, upload_spool};
 use holdfast_agent::report::state::AgentState;
 use holdfast_agent::snapshot::import::source_of_member;
 use holdfast_agent::stop::Stop;
+use holdfast_agent::vaults::candidates::{Places, collect};
 use holdfast_agent::vaults::{self, OpenError, VaultPlace, verify::verify};
-use holdfast_restore::recover::elsewhere::{newer_in, newest_state};
+use holdfast_policies::choice::Holder;
+use holdfast_restore::candidates::default_state;
 use holdfast_restore::select::{Selected, Selector};
 use holdfast_restore::state::StateReader;
 use holdfast_restore::{point, text};
@@ -24,12 +27,10 @@ use std::time::Duration;
 /// A replica that is away must not hold up a recovery.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(5);
 
-const HEAL: &str = "`holdfast vault copy --from REPLICA --to VAULT --heal` copies it";
-
 /// An open vault.
 pub(crate) struct Backups {
     pub(crate) vault: Vault,
-    /// Its newest state, or why there is none.
+    /// Its default state, or why there is none.
     newest: Result<Selected, String>,
 }
 
@@ -81,7 +82,8 @@ impl Backups {
     }
 
     pub(crate) async fn of(vault: Vault) -> Backups {
-        let newest = point::select(vault.chain(), None).await.map_err(|error| error.to_string());
+        let find = async { default_state(&vault, point::select(vault.chain(), None).await?).await };
+        let newest = find.await.map(|state| state.selected).map_err(|error| error.to_string());
         Backups { vault, newest }
     }
 
@@ -105,7 +107,9 @@ impl Backups {
     }
 
     pub(crate) fn raft_index(&self) -> u64 {
-        self.vault.chain().catalogue().latest().map_or(0, |latest| latest.raft_index)
+        let (catalogue, newest) = (self.vault.chain().catalogue(), self.newest.as_ref());
+        let entry = newest.map_or(catalogue.latest(), |newest| catalogue.get(newest.number));
+        entry.map_or(0, |entry| entry.raft_index)
     }
 
     /// Fails if no claim could be committed, or if the newest commits are lost.
@@ -127,60 +131,42 @@ impl Backups {
             },
             damage: self.newest.as_ref().err().filter(|_| self.has_data()).cloned(),
             doubt: None,
+            candidates: Vec::new(),
             installation: claim.map(|claim| claim.installation.clone()),
             replaced_ids: claim.map(|claim| claim.replaced_cluster_ids.clone()).unwrap_or_default(),
             members: members.collect(),
         })
     }
 
-    /// See [`VaultState::doubt`].
-    pub(crate) async fn doubt(&self, settings: &Settings) -> anyhow::Result<Option<(i64, String)>> {
-        let Ok(newest) = &self.newest else {
-            return Ok(used_replica(settings).await?.map(|doubt| (0, doubt)));
-        };
-        let ((revision, time_ms), config) = (self.point(newest), &settings.agent);
-        let (mut doubts, age_ms) = (Vec::new(), now_ms().saturating_sub(time_ms).max(0));
-        if let Some(warning) = newest.warnings().next() {
-            let served = point::high_water(self.vault.chain(), newest).await.revision;
-            doubts.push((served, warning.to_owned()));
+    /// Adds what the other stores hold, and [`VaultState::doubt`].
+    pub(crate) async fn complete(
+        &self,
+        settings: &Settings,
+        state: VaultState,
+    ) -> anyhow::Result<VaultState> {
+        if self.newest.is_err() {
+            return Ok(VaultState { doubt: used_replica(settings).await?, ..state });
         }
-        if config
-            .run
-            .max_age
-            .is_some_and(|limit| Duration::from_millis(age_ms.unsigned_abs()) > limit)
-        {
-            doubts.push((
-                revision,
-                format!("that is of {}, older than run.maxAge", text::time(time_ms)),
-            ));
+        let (config, vault) = (&settings.agent, &self.vault);
+        let own = VaultPlace::configured(&config.vault, &settings.connect_kms)?;
+        let replicas = own.replicas(&config.vault)?;
+        let places = Places::new(&own, &replicas, REPLICA_TIMEOUT);
+        let spooled = last_spooled_revision(&config.state_directory, vault);
+        let collected =
+            collect(vault, &places, point::select(vault.chain(), None), spooled).await?;
+        if collected.objections().iter().any(|objection| objection.holder == Holder::Spool) {
+            upload_spool(&config.state_directory, vault).await?;
+            bail!("it has just got the end of the log from this member's spool");
         }
-        let witness = self.vault.witness();
-        if !vaults::reliefs_since(config, &settings.connect_kms, Some(&witness), time_ms)
-            .await?
-            .is_empty()
-        {
-            doubts.push((revision, "a fallback chain has later snapshots".to_owned()));
+        for store in collected.unreachable() {
+            tracing::warn!(reason = store.text, "Cannot read a store, which may be newer.");
         }
-        for (number, address) in (1..).zip(config.vault.replica_addresses()?) {
-            let Some(span) = newest_state(&self.vault).await?.newest else { break };
-            let newer = tokio::time::timeout(REPLICA_TIMEOUT, async {
-                let which = (number, self.vault.access().cluster());
-                let copy = vaults::open_cluster(config, &settings.connect_kms, which).await?;
-                anyhow::Ok(newer_in(&copy, &self.vault, &span).await?)
-            });
-            match newer.await.unwrap_or_else(|late| Err(late.into())) {
-                Ok(end) => doubts.extend(end.map(|end| {
-                    (
-                        end.revision,
-                        format!("the replica {address} has revision {} ({HEAL})", end.revision),
-                    )
-                })),
-                Err(error) => {
-                    tracing::warn!(%address, %error, "Cannot read a replica, which may be newer.");
-                }
-            }
-        }
-        Ok(doubts.into_iter().max())
+        let time_ms = collected.state.time_ms;
+        let age = Duration::from_millis(now_ms().saturating_sub(time_ms).max(0).unsigned_abs());
+        let is_old = config.run.max_age.is_some_and(|limit| age > limit);
+        let doubt =
+            is_old.then(|| format!("that is of {}, older than run.maxAge", text::time(time_ms)));
+        Ok(VaultState { doubt, candidates: collected.all, ..state })
     }
 
     /// Opens the state at a moment, or else the newest.

@@ -71,6 +71,8 @@ pub(crate) struct Seeding {
     pub(crate) is_chosen: bool,
     /// Whether a person has declared members lost.
     pub(crate) has_lost_members: bool,
+    /// Whether the survivor's entries after its last recorded commit are applied.
+    pub(crate) keeps_unconfirmed: bool,
     /// The vault's lineage and revision on which the choice rests.
     pub(crate) vault: (String, i64),
     /// The highest revision that any member has.

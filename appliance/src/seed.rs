@@ -21,7 +21,6 @@ use holdfast_restore::plan::{BumpChoice, BumpDecision, Host};
 use holdfast_restore::rebuild::RebuildSpec;
 use holdfast_restore::recover::stopped::{StoppedMember, build_empty};
 use holdfast_restore::restore::build_member;
-use holdfast_restore::salvage::Verdict;
 use holdfast_restore::swap::{DurableOps, Workspace};
 use holdfast_restore::{point, text};
 use holdfast_vault::proto::{Claim, HighWater};
@@ -136,8 +135,9 @@ impl Build<'_> {
         let state = backups.read(Source::Vault).await.ok().map(|(_, state)| state);
         let member = StoppedMember::read(&self.settings.dirs(), state.as_ref()).await?;
         let member = member.context("its data is gone")?;
-        let (revision, is_exact) =
-            (member.report().revision, member.report().verdict() == Verdict::Exact);
+        let member =
+            if self.seeding.keeps_unconfirmed { member.with_unconfirmed() } else { member };
+        let (revision, is_exact) = (member.report().revision, volume::is_whole(member.report()));
         let expected = own.data().map_or(0, |data| data.revision).max(1);
         ensure!(
             revision >= expected && (is_exact || self.seeding.is_chosen),
@@ -151,7 +151,7 @@ impl Build<'_> {
 
     async fn restore(&self, backups: &mut Backups) -> anyhow::Result<String> {
         let (selected, state) = backups.read(self.seeding.source).await?;
-        if let Some(warning) = selected.warnings().next().filter(|_| !self.seeding.is_chosen) {
+        if let Some(warning) = selected.doubt().filter(|_| !self.seeding.is_chosen) {
             bail!("{warning}. To restore it all the same, run `holdfast member recover --restore`");
         }
         let (revision, time_ms) = backups.point(&selected);

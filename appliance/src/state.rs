@@ -1,6 +1,7 @@
 //! What a member remembers on its volume, and what it tells the others. Both are JSON that members
 //! of different releases read, so fields may only be added, with a default.
 
+use holdfast_policies::choice::{Candidate, Holder, Position, Quality};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -139,6 +140,15 @@ pub(crate) struct Data {
     pub(crate) is_partial: bool,
     /// Whether the comparison with the vault has found other records.
     pub(crate) differs: bool,
+    /// The revision and the index after the entries that only other members could confirm.
+    #[serde(default)]
+    pub(crate) unconfirmed: Option<(i64, u64)>,
+    /// The highest revision that it may hold, and its last entry that changes users.
+    #[serde(default)]
+    pub(crate) bound: (i64, u64),
+    /// The term and the index of its last entry.
+    #[serde(default)]
+    pub(crate) last_entry: (u64, u64),
 }
 
 /// An entry of etcd's member list.
@@ -162,6 +172,18 @@ impl Source {
 impl Data {
     pub(crate) fn voters(&self) -> impl Iterator<Item = &Peer> {
         self.members.iter().filter(|member| !member.is_learner)
+    }
+
+    /// What it offers to the choice of a state.
+    pub(crate) fn candidate(&self, name: &str) -> Candidate {
+        let position = Position::new(self.revision, self.applied_index);
+        let mut candidate = Candidate::new(Holder::Member, name, position);
+        candidate.quality = if self.is_partial { Quality::Partial } else { Quality::Exact };
+        candidate.unconfirmed =
+            self.unconfirmed.map(|(revision, index)| Position::new(revision, index));
+        candidate.bound = Position::new(self.bound.0.max(self.revision), self.bound.1);
+        candidate.last_entry = self.last_entry;
+        candidate
     }
 
     pub(crate) fn is_sole_voter(&self) -> bool {

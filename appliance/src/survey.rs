@@ -2,7 +2,7 @@
 
 use crate::backups::Backups;
 use crate::context::{Context, describe};
-use crate::decide::{Step, VaultState, View, decide};
+use crate::decide::{Step, View, decide};
 use crate::settings::MAX_MEMBERS;
 use crate::state::{MemberState, Server, VERSION};
 use crate::status::{READ_TIMEOUT, STATE_PATH};
@@ -62,8 +62,7 @@ pub(crate) async fn add_vault(context: &Context, view: &mut View) {
     add_members(context, view).await;
     // Replicas can be slow, so only the seed asks them.
     if matches!(decide(view), Step::Seed(seeding) if !seeding.is_chosen) {
-        let doubt = within(limit, backups.doubt(&context.settings)).await;
-        view.vault = Some(doubt.map(|doubt| VaultState { doubt, ..state }));
+        view.vault = Some(within(limit, backups.complete(&context.settings, state)).await);
     }
 }
 

@@ -5,7 +5,7 @@ use crate::state::{Data, Disk, Peer, Record, VERSION};
 use anyhow::{Context, bail, ensure};
 use holdfast_core::disk::free_bytes;
 use holdfast_restore::recover::stopped::StoppedMember;
-use holdfast_restore::salvage::Verdict;
+use holdfast_restore::salvage::Report;
 use holdfast_restore::state::StateReader;
 use holdfast_restore::swap::{self, DurableOps, Place};
 use holdfast_vault::ownership::{create_private_folders, replace_file};
@@ -72,7 +72,7 @@ pub(crate) async fn examine(
         return Ok(Disk::Empty);
     };
     let (report, (members, applied_index)) = (member.report(), member.members_and_index());
-    let is_partial = report.verdict() != Verdict::Exact;
+    let (is_partial, candidate) = (!is_whole(report), member.candidate(""));
     let without_log = || report.ids.is_none().then(|| "there is no WAL".to_owned());
     Ok(Disk::Holds(Data {
         cluster_id: report.ids.map_or(record.cluster_id, |ids| ids.cluster_id),
@@ -88,10 +88,18 @@ pub(crate) async fn examine(
         damage: report.damage.first().cloned().or_else(without_log),
         is_partial,
         differs: match vault {
-            Some(state) if !is_partial => !member.agrees_with(state).await?,
+            Some(state) if !is_partial => member.differences(state).await? > 0,
             _ => false,
         },
+        unconfirmed: candidate.unconfirmed.map(|end| (end.revision, end.raft_index)),
+        bound: (candidate.bound.revision, candidate.bound.raft_index),
+        last_entry: candidate.last_entry,
     }))
+}
+
+/// Whether a salvage is a true state with all that the files hold.
+pub(crate) fn is_whole(report: &Report) -> bool {
+    report.is_consistent() && report.lost_entries == 0
 }
 
 /// The data that was moved aside. Only a person deletes it.

@@ -21,10 +21,9 @@ pub const STOP_MS: i64 = 10 * 60_000;
 /// instead. It is not 0, since clocks within a minute count as equal, and a store reports only
 /// whole seconds.
 pub const RETENTION_FUTURE_MS: i64 = WARN_MS;
-/// Restore: a snapshot that is later than `now` by more than this is never selected as "latest" or
-/// by time. The limit is long, since a wrong decision costs the newest data, and a machine that
-/// restores was often just started and its clock is not set yet. Beyond this difference, a vault
-/// also stops forgetting.
+/// Restore: a snapshot that is later than `now` by more than this gets a warning, and is never
+/// selected by time. The limit is long, since a machine that restores was often just started and
+/// its clock is not set yet. Beyond this difference, a vault also stops forgetting.
 pub const RESTORE_FUTURE_MS: i64 = STOP_MS;
 
 /// The time of both clocks, milliseconds since 1970-01-01T00:00:00Z.

@@ -5,6 +5,8 @@
 //! executes them. Time zone data is part of the binary, so machines with different zone files make
 //! the same decisions.
 
+#[doc(hidden)]
+pub mod choice;
 pub mod clocks;
 pub mod document;
 pub mod duration;

@@ -31,6 +31,8 @@ pub use database::sample::Sampled;
 pub use database::{export, rebuild};
 pub use member::{check, plan, restore, swap};
 pub use node::{control_plane, server, start};
+#[doc(hidden)]
+pub use read::candidates;
 pub use read::{browse, fetch, past, point, select, state};
 pub use support::origin::Origin;
 pub use support::{note, spool, text};

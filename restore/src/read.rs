@@ -4,6 +4,7 @@
 //! records, [`browse`] reads single keys, and [`past`] finds deletions.
 
 pub mod browse;
+pub mod candidates;
 pub mod fetch;
 pub mod past;
 pub mod point;

@@ -13,6 +13,7 @@ mod addresses;
 mod agreement;
 pub(crate) mod api_server;
 mod checks;
+mod choice;
 pub mod contents;
 mod damage;
 pub mod decide;

@@ -1,99 +1,106 @@
-//! Looks for a newer state than the vault's before a restore or an export: in the other stores of
-//! the configuration, and in the spool of this machine's agent.
+//! Selects the state for a restore, an export or a recovery, and says what may hold a newer one.
 
 use super::access::VaultPlace;
 use super::point::PointArguments;
 use super::replicas;
-use futures::future::join_all;
+use futures::future::OptionFuture;
+use holdfast_agent::log::last_spooled_revision;
 use holdfast_agent::vaults;
+use holdfast_agent::vaults::candidates::{Collected, Places, collect};
+use holdfast_policies::choice::{Candidate, Holder};
 use holdfast_restore::note::Note;
-use holdfast_restore::recover::elsewhere::{NewerState, newer_in, newest_state};
-use holdfast_restore::text;
+use holdfast_restore::point;
+use holdfast_restore::select::Selected;
 use holdfast_vault::Vault;
 use holdfast_vault::restorable::RecoveryPoint;
-use std::path::PathBuf;
+use std::path::Path;
 
-/// The other places that may hold revisions of the same cluster.
-pub(super) struct Elsewhere {
-    stores: Vec<vaults::VaultPlace>,
-    state_directory: Option<PathBuf>,
+/// The selected state.
+pub(super) struct Chosen {
+    pub(super) selected: Selected,
+    /// What may hold more of what was asked for, the furthest first.
+    pub(super) objections: Vec<Candidate>,
 }
 
-/// What they hold.
-#[derive(Default)]
-pub(super) struct Newer {
-    pub(super) warnings: Vec<Note>,
-    /// The highest revision that a store is known to have beyond the vault, and the warning.
-    pub(super) certain: Option<NewerState>,
-}
-
-impl Elsewhere {
-    pub(super) fn of(place: &VaultPlace) -> anyhow::Result<Elsewhere> {
-        let configured = place.configured.as_ref();
-        let Some(config) =
-            configured.filter(|one| one.store_number(&place.place.address).is_some())
-        else {
-            return Ok(Elsewhere { stores: Vec::new(), state_directory: None });
+impl Chosen {
+    /// Selects the state that `which` names, and prints its warnings. `place`: `None` for a file.
+    pub(super) async fn select(
+        (vault, place): (&Vault, Option<&VaultPlace>),
+        which: &PointArguments,
+    ) -> anyhow::Result<Chosen> {
+        let selecting = which.select(vault.chain());
+        let Some(place) = place else {
+            return Ok(Chosen { selected: selecting.await?, objections: Vec::new() });
         };
-        let own = vaults::VaultPlace {
-            address: config.address()?,
-            store_number: 0,
-            ..place.place.clone()
-        };
-        let mut stores = own.replicas(config)?;
-        stores.insert(0, own);
-        stores.retain(|store| store.address != place.place.address);
-        let state_directory = place.config.as_ref().map(|config| config.state_directory.clone());
-        Ok(Elsewhere { stores, state_directory })
-    }
-
-    /// Prints a warning for each place that has more of what was chosen than `vault`, and gives
-    /// them.
-    pub(super) async fn warn(&self, vault: &Vault, which: &PointArguments) -> Newer {
-        let spooled = self
-            .state_directory
-            .as_ref()
-            .map(|directory| holdfast_agent::log::spooled(directory, vault.access().cluster()));
-        let spooled = spooled.unwrap_or_default();
-        if self.stores.is_empty() && spooled.is_empty() {
-            return Newer::default();
+        let (others, state_directory) = elsewhere(place)?;
+        let places = Places::new(&place.place, &others, replicas::TIMEOUT);
+        let spooled = state_directory.map(|directory| last_spooled_revision(directory, vault));
+        let spooled = async { OptionFuture::from(spooled).await.flatten() };
+        if which.is_default() {
+            let mut printed = Vec::new();
+            let newest =
+                async { selecting.await.inspect(|newest| printed.clone_from(&newest.notes)) };
+            let collected = collect(vault, &places, newest, spooled).await?;
+            let notes = collected.state.selected.notes.iter();
+            let new = notes.filter(|note| note.as_warning().is_some() && !printed.contains(note));
+            new.for_each(|note| errln!("{note}"));
+            return Ok(Chosen::with_others(collected.state.selected.clone(), &collected, true));
         }
-        let Ok(own) = newest_state(vault).await else { return Newer::default() };
-        let Some(newest) = own.newest.as_ref().filter(|span| which.reaches_beyond(span.end()))
-        else {
-            return Newer::default();
+        let has_others = !others.is_empty() || state_directory.is_some();
+        let looking = (has_others && which.may_reach_beyond())
+            .then(|| collect(vault, &places, point::select(vault.chain(), None), spooled));
+        let (selected, collected) = tokio::join!(selecting, OptionFuture::from(looking));
+        let matters = |collected: &Collected| {
+            let (revision, time_ms) =
+                (collected.state.candidate.position.revision, collected.state.time_ms);
+            which.reaches_beyond(RecoveryPoint { revision, time_ms })
         };
-        let look = async |store: &vaults::VaultPlace| {
-            let find = async |copy: &Vault| Ok(newer_in(copy, vault, newest).await?);
-            let (address, role) =
-                (&store.address, if store.store_number == 0 { "vault" } else { "replica" });
-            match replicas::read(vault, store, find).await {
-                Ok(point) => point.map(|RecoveryPoint { revision, time_ms }| {
-                    let time = text::time(time_ms);
-                    Ok((revision, format!(
-                        "the {role} {address} has a newer state, revision {revision} of {time}: \
-                         choose it with --from"
-                    )))
-                }),
-                Err(error) => Some(Err(format!(
-                    "the {role} {address} may have a newer state, but cannot be read: {error}"
-                ))),
+        Ok(match collected.and_then(Result::ok).filter(matters) {
+            Some(collected) => {
+                // A selection that fails needs these warnings most.
+                let chosen = Chosen::with_others(Selected::default(), &collected, false);
+                let mut selected = selected?;
+                selected.notes.extend(chosen.selected.notes);
+                Chosen { selected, ..chosen }
             }
-        };
-        let found = join_all(self.stores.iter().map(look)).await.into_iter().flatten();
-        let certain = found.clone().filter_map(Result::ok).max();
-        let certain = certain.map(|(revision, text)| NewerState { revision, text });
-        let mut warnings = Vec::from_iter(found.map(|it| it.map_or_else(|text| text, |it| it.1)));
-        let waiting = spooled.into_iter().filter(|place| own.log.size(*place).is_none()).count();
-        if waiting > 0 {
-            warnings.push(format!(
-                "the agent's spool on this machine has {} that this store lacks: start the agent, \
-                 which uploads its spool also without etcd, and run this again",
-                text::count(waiting, "log object")
-            ));
-        }
-        let warnings: Vec<Note> = warnings.into_iter().map(Note::warning).collect();
-        warnings.iter().for_each(|warning| errln!("{warning}"));
-        Newer { warnings, certain }
+            None => Chosen { selected: selected?, objections: Vec::new() },
+        })
     }
+
+    /// The vault's own losses are among the warnings of its state already.
+    fn with_others(mut selected: Selected, collected: &Collected, is_default: bool) -> Chosen {
+        let is_own =
+            |one: &Candidate| matches!(one.holder, Holder::Vault | Holder::IncompleteSnapshot);
+        let mut objections = collected.objections();
+        objections.retain(|objection| is_default || !is_own(objection));
+        let others = objections.iter().copied().filter(|other| other.holder != Holder::Vault);
+        for other in others.chain(collected.unreachable()) {
+            let warning = Note::warning(&other.text);
+            errln!("{warning}");
+            selected.notes.push(warning);
+        }
+        Chosen { selected, objections: objections.into_iter().cloned().collect() }
+    }
+}
+
+/// Repeats what may hold more than the state at `revision`, where a long output ends.
+pub(super) fn print_last_lines(objections: &[Candidate], revision: i64) {
+    for objection in objections {
+        errln!("{}this is revision {revision}, but {}", point::WARNING, objection.text);
+    }
+}
+
+/// The other stores and the state directory of a configuration that names this store.
+fn elsewhere(place: &VaultPlace) -> anyhow::Result<(Vec<vaults::VaultPlace>, Option<&Path>)> {
+    let configured = place.configured.as_ref();
+    let Some(config) = configured.filter(|one| one.store_number(&place.place.address).is_some())
+    else {
+        return Ok((Vec::new(), None));
+    };
+    let own =
+        vaults::VaultPlace { address: config.address()?, store_number: 0, ..place.place.clone() };
+    let mut stores = own.replicas(config)?;
+    stores.insert(0, own);
+    stores.retain(|store| store.address != place.place.address);
+    Ok((stores, place.config.as_ref().map(|config| config.state_directory.as_path())))
 }

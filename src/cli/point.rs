@@ -127,6 +127,11 @@ impl PointArguments {
             .filter(|_| !self.is_default())
     }
 
+    /// Whether [`PointArguments::reaches_beyond`] can be true.
+    pub(crate) fn may_reach_beyond(&self) -> bool {
+        self.snapshot.is_none() || self.revision.is_some()
+    }
+
     /// Whether another store's newer revisions could change the choice.
     pub(crate) fn reaches_beyond(&self, newest: RecoveryPoint) -> bool {
         match (self.revision, &self.time) {

@@ -3,6 +3,7 @@
 mod transcript;
 
 use super::access::{VaultArguments, VaultPlace};
+use super::newer::Chosen;
 use super::point::parse_past_time;
 use super::source::SourceArguments;
 use super::store::Output;
@@ -12,11 +13,12 @@ use clap::Args;
 use holdfast_agent::Config;
 use holdfast_agent::config::machine;
 use holdfast_agent::log::rival::evidence_of_busy_cluster;
+use holdfast_policies::choice::Holder;
 use holdfast_policies::moment::Moment;
 use holdfast_restore::control_plane::files::{Disk, secret};
 use holdfast_restore::control_plane::layout::Layout;
 use holdfast_restore::plan::shell_line;
-use holdfast_restore::recover::decide::{Refusal, decide_from};
+use holdfast_restore::recover::decide::Refusal;
 use holdfast_restore::recover::distribution::Preparation;
 use holdfast_restore::recover::elsewhere::{NewerState, check_silence};
 use holdfast_restore::recover::execute::{Outcome, Progress};
@@ -27,7 +29,6 @@ use holdfast_restore::recover::prepare::Identity;
 use holdfast_restore::recover::services::Services;
 use holdfast_restore::recover::survey::{Node, Request, Survey};
 use holdfast_restore::recover::{RecoverError, journal, undo};
-use holdfast_restore::select::Selected;
 use holdfast_restore::{Origin, text};
 use holdfast_vault::Vault;
 use serde_json::{Value, json};
@@ -232,15 +233,15 @@ impl Run<'_> {
         self.recover_from(file.vault, None).await
     }
 
-    /// The state, and the warning of a store with a newer one.
+    /// The state, and what may hold a newer one.
     async fn select(
         &self,
         (vault, place): (&Vault, Option<&mut VaultPlace>),
         node: &Node,
-    ) -> anyhow::Result<(Selected, Option<NewerState>)> {
+    ) -> anyhow::Result<Chosen> {
         let source = &self.arguments.source;
         let Some(place) = place else {
-            return Ok((source.which.select(vault.chain()).await?, None));
+            return Chosen::select((vault, None), &source.which).await;
         };
         if place.configured.is_none() && !place.is_past() {
             // It names the replicas.
@@ -262,14 +263,15 @@ impl Run<'_> {
         }
         let files_at_ms = arguments.files_at.as_ref().map(|time| time.timestamp().as_millisecond());
         let mut node = Node::read_at(&vault, &request.identity, files_at_ms).await?;
-        let (selected, newer) = self.select((&vault, place.as_mut()), &node).await?;
+        let Chosen { selected, objections } = self.select((&vault, place.as_mut()), &node).await?;
         if let Some(moment_ms) = arguments.source.which.moment_ms(vault.chain(), &selected) {
             node.warn_of_changes(vault.chain(), moment_ms).await;
         }
         if let Some(program) = node.prepared.layout().distribution {
             let prepared =
                 Preparation::plan(&mut vault, selected, (node, program), &request).await?;
-            if let Some(newer) = newer {
+            if let Some(first) = objections.into_iter().next() {
+                let newer = NewerState { revision: first.bound.revision, text: first.text };
                 newer.check_distribution(&request, prepared.plan.revision)?;
             }
             return self.prepare(prepared).await;
@@ -286,9 +288,10 @@ impl Run<'_> {
         (request.join, self.hosts) =
             (request.join.map(|name| node.member_name(&name)), node.hosts());
         let lost = Vec::from_iter(arguments.lost.iter().map(|name| node.member_name(name)));
-        let survey = Survey::take(&mut vault, selected, node, request).await?;
+        let mut survey = Survey::take(&mut vault, selected, node, request).await?;
+        survey.consider(objections.into_iter().filter(|other| other.holder != Holder::Vault));
         if !arguments.keeps_data {
-            return self.recover_member((vault, place), survey, lost, newer).await;
+            return self.recover_member((vault, place), survey, lost).await;
         }
         let decision = survey.keep_data()?;
         let recovery = survey.plan(&vault, decision).await?;
@@ -319,19 +322,15 @@ impl Run<'_> {
         (mut vault, place): (Vault, Option<VaultPlace>),
         survey: Survey,
         mut lost: Vec<String>,
-        newer: Option<NewerState>,
     ) -> anyhow::Result<ExitCode> {
         let (arguments, origin) = (self.arguments, Origin::of(vault.chain()));
         let refused = |refusal: Refusal| anyhow!(refusal.message(origin));
-        let decided = decide_from(origin, &survey.situation, &lost);
+        let decided = survey.decide(&lost);
         if let Err(Refusal::Unconfirmed { names, .. }) = &decided {
             self.report["unconfirmed"] = json!(names);
             lost.extend(names.iter().cloned());
         }
-        let decision = decide_from(origin, &survey.situation, &lost).map_err(refused)?;
-        if let Some(newer) = newer {
-            newer.check(&survey.situation, decision.way)?;
-        }
+        let decision = survey.decide(&lost).map_err(refused)?;
         let mut recovery = survey.plan(&vault, decision.clone()).await?;
         self.show(&recovery.plan);
         let has_asked = match decided {
@@ -348,7 +347,7 @@ impl Run<'_> {
         if has_asked {
             self.began_ms = now_ms();
             recovery.survey.ask_members(&mut vault).await?;
-            let now = decide_from(origin, &recovery.survey.situation, &lost).map_err(refused)?;
+            let now = recovery.survey.decide(&lost).map_err(refused)?;
             ensure!(
                 now.does_the_same_as(&decision),
                 "nothing was changed: the members have changed meanwhile; run this again"

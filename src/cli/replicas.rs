@@ -3,11 +3,11 @@
 use super::access::VaultPlace;
 use super::describe;
 use holdfast_agent::vaults;
-use holdfast_vault::{Vault, VaultError, VaultOptions};
+use holdfast_vault::Vault;
 use std::time::Duration;
 
 /// A replica that is away must not hold up the answer.
-const TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The replicas, if `place` is the vault of a configuration.
 pub(super) fn of(place: &VaultPlace) -> anyhow::Result<Vec<vaults::VaultPlace>> {
@@ -33,13 +33,6 @@ pub(super) async fn read<T>(
 
 /// Opens the cluster of `vault` in another store.
 pub(super) async fn open(vault: &Vault, replica: &vaults::VaultPlace) -> anyhow::Result<Vault> {
-    let options = VaultOptions { cluster: Some(vault.access().cluster()), ..replica.options() };
-    let no_vault = || anyhow::anyhow!("there is no vault; {}", replica.first_copy_advice());
-    if replica.is_unused_folder() {
-        return Err(no_vault());
-    }
-    match Vault::open(replica.store(false)?, options).await {
-        Err(VaultError::NoVault { .. }) => Err(no_vault()),
-        opened => Ok(opened?),
-    }
+    let opened = vaults::candidates::open_in(replica, vault.access().cluster()).await;
+    opened.map_err(anyhow::Error::from_boxed)
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod member;
 
+use super::newer::{Chosen, print_last_lines};
 use super::progress::Progress;
 use super::source::SourceArguments;
 use super::{now_ms, runtime};
@@ -80,11 +81,11 @@ pub(crate) fn run(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(async {
         let source = &arguments.source;
         let file = source.file.import(&source.vault, &std::env::temp_dir()).await?;
-        let (mut selected, mut vault) = match file {
-            Some(file) => (source.which.select(file.vault.chain()).await?, file.vault),
+        let (Chosen { mut selected, objections }, mut vault) = match file {
+            Some(file) => (Chosen::select((&file.vault, None), &source.which).await?, file.vault),
             None => {
                 let (place, vault) = source.open().await?;
-                (source.select(&place, &vault).await?.0, vault)
+                (source.select(&place, &vault).await?, vault)
             }
         };
         selected.notes.extend(member.warnings.iter().cloned());
@@ -108,12 +109,14 @@ pub(crate) fn run(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
         outln!("{plan}\n");
         if arguments.plan_only {
             errln!("Nothing was changed. Stop etcd, and run this again without --dry-run.");
+            print_last_lines(&objections, state.revision());
             return Ok(ExitCode::SUCCESS);
         }
         let progress = Progress::reading("Restoring", vault.store(), state.reader.fetch_bytes());
         let report = restore(&state, &plan, ReadOptions::default(), host.now_ms).await?;
         drop(progress);
         outln!("{report}");
+        print_last_lines(&objections, state.revision());
         Ok(ExitCode::SUCCESS)
     })
 }

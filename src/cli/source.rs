@@ -2,12 +2,10 @@
 
 use super::access::{VaultArguments, VaultPlace};
 use super::input::FileArgument;
-use super::newer::Elsewhere;
+use super::newer::Chosen;
 use super::now_ms;
 use super::point::PointArguments;
 use clap::Args;
-use holdfast_restore::recover::elsewhere::NewerState;
-use holdfast_restore::select::Selected;
 use holdfast_restore::text;
 use holdfast_vault::Vault;
 use holdfast_vault::chain::{Chain, ChainError, Witness};
@@ -53,22 +51,10 @@ impl SourceArguments {
         Ok((place, vault))
     }
 
-    /// Selects the state, and prints its warnings. Also gives that of a store with a newer one.
-    pub(super) async fn select(
-        &self,
-        place: &VaultPlace,
-        vault: &Vault,
-    ) -> anyhow::Result<(Selected, Option<NewerState>)> {
-        let elsewhere = Elsewhere::of(place)?;
+    /// Selects the state, and prints its warnings.
+    pub(super) async fn select(&self, place: &VaultPlace, vault: &Vault) -> anyhow::Result<Chosen> {
         let hidden = VaultPlace::warn_of_hidden(vault, LogSearch::Missing);
-        let (selected, newer, _) = tokio::join!(
-            self.which.select(vault.chain()),
-            elsewhere.warn(vault, &self.which),
-            hidden
-        );
-        let mut selected = selected?;
-        selected.notes.extend(newer.warnings);
-        Ok((selected, newer.certain))
+        tokio::join!(Chosen::select((vault, Some(place)), &self.which), hidden).0
     }
 
     /// The flags that open the same vault on another machine.

@@ -100,7 +100,15 @@ async fn revisions_that_a_database_has_lost_are_an_alarm_and_fail_a_drill() {
     reconfigure(&site, "  wholeReading: 0s\n", "");
     assert_reported(&site, LOST, true).await;
     assert_eq!(json(&site, "drill --no-record").await["failure"]["level"], "L3");
-    let line = format!("restore {MEMBER} --data-dir {}", site.path("restored").display());
+    let export = format!("vault export --to {}", site.path("export.db").display());
+    let plan = format!("restore --dry-run {MEMBER} --data-dir {}", site.path("plan").display());
+    for line in [export, plan] {
+        let said = messages(&on_vault(&site, &line).await);
+        let last = said.lines().rfind(|line| !line.is_empty()).unwrap();
+        assert!(last.starts_with("WARNING: this is revision 2, but snapshot"), "{said}");
+    }
+    let data_dir = site.path("restored");
+    let line = format!("restore --snapshot latest {MEMBER} --data-dir {}", data_dir.display());
     let restore = on_vault(&site, &line).await;
     assert!(restore.succeeded && restore.out.contains(LOST), "{}", restore.out);
 

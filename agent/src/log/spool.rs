@@ -64,6 +64,17 @@ pub(super) fn list(folder: &Path) -> io::Result<Vec<(Place, u64)>> {
     Ok(found)
 }
 
+/// The bytes of an object in a spool's folder; `None`: it is not there, or is damaged.
+pub(super) fn read_file(folder: &Path, place: Place) -> Option<Bytes> {
+    let mut bytes = Vec::new();
+    File::open(path(folder, place)).ok()?.take(MAX_LOG_BYTES).read_to_end(&mut bytes).ok()?;
+    has_sound_trailer(&bytes).then(|| bytes.into())
+}
+
+fn path(folder: &Path, (epoch, number): Place) -> PathBuf {
+    folder.join(format!("{epoch}-{number}"))
+}
+
 impl LogSpool {
     /// Finds what earlier processes have left.
     pub(super) fn open(folder: &Path, limit: u64) -> io::Result<LogSpool> {
@@ -97,8 +108,8 @@ impl LogSpool {
         }
     }
 
-    fn path(&self, (epoch, number): Place) -> PathBuf {
-        self.folder.join(format!("{epoch}-{number}"))
+    fn path(&self, place: Place) -> PathBuf {
+        path(&self.folder, place)
     }
 
     fn insert(&self, place: Place, mut waiting: Waiting) {
@@ -133,11 +144,7 @@ impl LogSpool {
 
     fn read_waiting(&self, place: Place) -> Option<Bytes> {
         let in_memory = self.queue.borrow().objects.get(&place)?.in_memory.clone();
-        in_memory.or_else(|| {
-            let mut bytes = Vec::new();
-            File::open(self.path(place)).ok()?.take(MAX_LOG_BYTES).read_to_end(&mut bytes).ok()?;
-            has_sound_trailer(&bytes).then(|| bytes.into())
-        })
+        in_memory.or_else(|| read_file(&self.folder, place))
     }
 
     /// Keeps an object readable after its removal, until newer ones take its room.

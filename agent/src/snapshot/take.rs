@@ -278,7 +278,8 @@ impl Round<'_> {
             key_count: scan.liveness.alive_keys(),
             source_bytes: stream.bytes,
         };
-        let facts = facts::facts(choice, &counted, &stream);
+        let mut facts = facts::facts(choice, &counted, &stream);
+        facts.missing_revisions = scan.missing.map_or(0, |missing| missing.count);
         let records = scan.liveness.records();
         tracing::info!(
             revision,

@@ -1,16 +1,17 @@
-//! The decision without a quorum. The choice between a survivor and the vault is that of
-//! `holdfast recover`; this adds who must have answered, whose vault it is, and who acts.
+//! The decision without a quorum. [`choice`] chooses between the survivors and the vault; this
+//! adds who must have answered, whose vault it is, and who acts.
 
 use super::{IF_DAMAGED, Seeding, Step, VaultState, View, wrong_volume};
-use crate::state::{Data, Disk, MemberState, Server, Source};
-use holdfast_restore::recover::contents::History;
-use holdfast_restore::recover::decide::{self as recover, Seen, Situation, Way};
+use crate::state::{Disk, MemberState, Server, Source};
+use holdfast_policies::choice::{self, Candidate, Holder, Position};
 use std::cmp::Reverse;
 
 /// The most replaced clusters that a claim lists.
 const MAX_REPLACED: usize = 64;
 
 const FOUND: &str = "Only to begin WITHOUT that data, run `holdfast member recover --restore`";
+
+const HEAL: &str = "`holdfast vault copy --from REPLICA --to VAULT --heal` copies it";
 
 /// The two answers to a question about the data.
 const CHOICES: &str = "Choose: `holdfast member recover --survivor` continues from the member on \
@@ -59,11 +60,14 @@ fn seeding(view: &View) -> Checked<Seeding> {
     if seed.name != view.own.name {
         return wait(format!("{} to begin the new cluster", seed.name));
     }
-    let revisions = view.members().filter_map(MemberState::data).map(|data| data.revision);
+    let revisions = view.members().filter_map(MemberState::data);
+    let revisions = revisions.map(|data| data.unconfirmed.map_or(data.revision, |end| end.0));
+    let own = seed.data().map(|data| data.candidate(&seed.name));
     Ok(Seeding {
         source,
         is_chosen: chosen.is_some(),
         has_lost_members: order.is_some_and(|(_, order)| !order.lost.is_empty()),
+        keeps_unconfirmed: own.is_some_and(|own| own.keeps_unconfirmed(&candidates(view, vault))),
         vault: (vault.lineage.clone(), vault.revision),
         highest_revision: revisions.max().unwrap_or(0),
         replaced_ids: replaced_ids(view, vault),
@@ -180,12 +184,15 @@ fn choose<'a>(view: &'a View, vault: &VaultState) -> Checked<(&'a MemberState, S
     if let Some(member) = view.members().find(|member| member.compared_with != newest) {
         return wait(format!("{} to compare its data with the vault", member.name));
     }
-    let rank = |member: &'a MemberState| Reverse((member.record.has_left, &member.name));
+    let all = candidates(view, vault);
+    let choice = choice::choose(&all);
+    let chosen = choice.as_ref().map(|choice| choice.chosen);
+    let survivor = chosen.filter(|chosen| chosen.holder == Holder::Member);
+    let survivor =
+        view.survivors().find(|(member, _)| survivor.is_some_and(|one| one.name == member.name));
     let exact = || view.survivors().filter(|(_, data)| !data.is_partial);
-    let best =
-        exact().max_by_key(|(member, data)| (data.revision, data.applied_index, rank(member)));
     let cluster_id =
-        best.filter(|_| !vault.has_data).map_or(vault.cluster_id, |(_, data)| data.cluster_id);
+        survivor.filter(|_| !vault.has_data).map_or(vault.cluster_id, |(_, data)| data.cluster_id);
     if let Some((member, data)) =
         exact().find(|(_, data)| data.differs || data.cluster_id != cluster_id)
     {
@@ -194,19 +201,12 @@ fn choose<'a>(view: &'a View, vault: &VaultState) -> Checked<(&'a MemberState, S
             member.name, data.revision, vault.revision
         ));
     }
-    let lacks_users =
-        |data: &Data| data.revision == vault.revision && data.applied_index < vault.raft_index;
-    let survivor = best.filter(|(_, data)| continues_from(data, vault) && !lacks_users(data));
-    let reached = survivor.map(|(_, data)| data.revision);
-    let revision = reached.unwrap_or(vault.revision);
-    if let Some((member, data)) = view.survivors().find(|(_, data)| data.revision > revision) {
-        return ask(format!(
-            "{} is damaged, and a salvage gives its revision {} only in part; the newest sound \
-             state has revision {revision}, and the vault {}. {CHOICES}",
-            member.name, data.revision, vault.revision
-        ));
+    if let Some(choice) = &choice
+        && let Some(objection) = choice.objections.first()
+    {
+        return ask(format!("{}. {CHOICES}", question(objection, choice.position.revision, vault)));
     }
-    if let Some((_, doubt)) = vault.doubt.as_ref().filter(|(enough, _)| reached < Some(*enough)) {
+    if let Some(doubt) = vault.doubt.as_ref().filter(|_| survivor.is_none()) {
         return ask(match vault.has_data {
             true => format!("the vault gives revision {}, but {doubt}. {CHOICES}", vault.revision),
             false => format!("the vault has no data, but {doubt}. {FOUND}"),
@@ -220,29 +220,46 @@ fn choose<'a>(view: &'a View, vault: &VaultState) -> Checked<(&'a MemberState, S
              {FOUND}"
         )),
         None => Ok((
-            view.members().max_by_key(|member| rank(member)).unwrap_or(&view.own),
+            view.members()
+                .max_by_key(|member| Reverse((member.record.has_left, &member.name)))
+                .unwrap_or(&view.own),
             Source::Vault,
         )),
     }
 }
 
-/// Whether `holdfast recover` would take this data, which must not start, instead of the vault's.
-fn continues_from(data: &Data, vault: &VaultState) -> bool {
-    let Data { cluster_id, revision, .. } = *data;
-    let (member_id, members, history) = (0, Vec::new(), History::Same);
-    let situation = Situation {
-        own: Default::default(),
-        local: Seen::Holding(recover::Data { cluster_id, member_id, revision, members, history }),
-        others: Vec::new(),
-        revision: vault.revision,
-        cluster_id: vault.cluster_id,
-        former_ids: vault.replaced_ids.iter().copied().collect(),
-        has_moment: false,
-        join: None,
-        is_placed: false,
-        keeps_survivor: false,
-    };
-    recover::decide(&situation, &[]).is_ok_and(|decision| decision.way == Way::Survivor)
+/// The survivors and the stores. Of equal states a member's comes first, unless it has left.
+fn candidates(view: &View, vault: &VaultState) -> Vec<Candidate> {
+    let mut all = vault.candidates.clone();
+    if all.is_empty() {
+        let position = Position::new(vault.revision, vault.raft_index);
+        all.push(Candidate::new(Holder::Vault, "", position));
+    }
+    all.extend(view.survivors().map(|(member, data)| {
+        let mut candidate = data.candidate(&member.name);
+        candidate.preference = 1 + u32::from(!member.record.has_left);
+        candidate
+    }));
+    all
+}
+
+/// What may hold more than the best state, which has `revision`.
+fn question(objection: &Candidate, revision: i64, vault: &VaultState) -> String {
+    let (name, own, stored) = (&objection.name, objection.position.revision, vault.revision);
+    let best = format!("the newest sound state has revision {revision}, and the vault {stored}");
+    match objection.holder {
+        Holder::Member if objection.bound.revision <= revision => {
+            format!("{name} has revision {own}, but later changes of users; {best}")
+        }
+        Holder::Member => format!(
+            "{name} is damaged, and a salvage gives its revision {own} only in part, or without \
+             later writes; {best}"
+        ),
+        Holder::Replica => format!(
+            "the vault gives revision {stored}, but the replica {name} has revision {own} ({HEAL})"
+        ),
+        _ => format!("the vault gives revision {stored}, but {}", objection.text),
+    }
 }
 
 /// Those that are known to lie on a disk come first, so that the limit never drops them.

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::state::Promise;
+use holdfast_policies::choice::{Candidate, Holder, Position, Quality};
 use std::ops::Range;
 
 /// A member with an empty volume, whose flags name `all`.
@@ -51,7 +52,10 @@ fn check(expected: &str, change: impl FnOnce(&mut MemberState, &mut VaultState))
 fn a_doubt_about_the_vault_counts_unless_a_survivor_is_beyond_it() {
     for (revision, expected) in [(40, "but a gap"), (59, "but a gap"), (60, "source: Survivor")] {
         check(expected, |own, vault| {
-            (own.disk, vault.doubt) = (holds(7, revision), Some((60, "a gap".to_owned())));
+            let mut stored = Candidate::new(Holder::Vault, "", Position::new(50, 0));
+            (stored.quality, stored.bound.revision) = (Quality::Partial, 60);
+            stored.text = "a gap".to_owned();
+            (own.disk, vault.candidates) = (holds(7, revision), vec![stored]);
         });
     }
 }

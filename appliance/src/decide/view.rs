@@ -1,6 +1,7 @@
 //! All that a member's decision depends on.
 
 use crate::state::{Data, MemberState, Order, Roster, Server};
+use holdfast_policies::choice::Candidate;
 use std::collections::BTreeMap;
 
 /// The result of one survey. The answers are of different moments: the member's own comes first,
@@ -31,8 +32,10 @@ pub(crate) struct VaultState {
     pub(crate) raft_index: u64,
     /// Why that state cannot be found.
     pub(crate) damage: Option<String>,
-    /// What speaks against that state, unless a survivor has this revision.
-    pub(crate) doubt: Option<(i64, String)>,
+    /// Why a person must agree before a cluster begins without a survivor.
+    pub(crate) doubt: Option<String>,
+    /// What the stores offer, if they were asked.
+    pub(crate) candidates: Vec<Candidate>,
     /// The installation that has claimed it, and the rest of the claim.
     pub(crate) installation: Option<String>,
     pub(crate) replaced_ids: Vec<u64>,

@@ -249,6 +249,11 @@ impl<'a> Points<'a> {
         Ok(selected)
     }
 
+    /// The last state that a snapshot and the log after it give.
+    pub(super) async fn last_after(&self, base: &CatalogueEntry) -> Result<Selected, PointError> {
+        self.with_earlier(base, self.tail(base, Until::End).await?)
+    }
+
     /// Whether `selected` is the newest state, and nothing hides a newer one.
     pub fn is_newest(&self, selected: &Selected) -> bool {
         let Restorable { newest: Some(span), problem: None, .. } = &self.restorable else {
@@ -424,7 +429,7 @@ impl<'a> Points<'a> {
             let text = format!("the revision log leads only to revision {through}: {obstacle}");
             let is_older = self.chain.catalogue().latest() != Some(base);
             match obstacle {
-                Obstacle::OtherHistory(_) => selected.notes.push(Note::warning(&text)),
+                Obstacle::OtherHistory(_) => selected.notes.push(Note::doubt(&text)),
                 Obstacle::BeginsAfter(_) if is_older => selected.notes.push(Note::warning(&text)),
                 Obstacle::Lost(_) | Obstacle::Gap(_) | Obstacle::BeginsAfter(_) => {
                     selected.warn_of_loss(text);
@@ -460,6 +465,12 @@ impl Selected {
     /// The texts of the notes that are warnings.
     pub fn warnings(&self) -> impl Iterator<Item = &str> {
         self.notes.iter().filter_map(Note::as_warning)
+    }
+
+    /// Why the vault may have had more than this state.
+    #[doc(hidden)]
+    pub fn doubt(&self) -> Option<&str> {
+        self.loss.as_deref().or_else(|| self.notes.iter().find_map(Note::as_doubt))
     }
 
     /// Whether the cluster was restored since this state.

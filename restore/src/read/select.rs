@@ -2,9 +2,9 @@
 //!
 //! This is a pure function of the catalogue's entries, the selector and the current time.
 //!
-//! Snapshots are ordered by number, never by time. A snapshot that was taken more than
-//! [`RESTORE_FUTURE_MS`] in the future (some clock was wrong) is never selected as the latest or by
-//! time. A snapshot can be restored at every revision from its compaction revision to its own:
+//! Snapshots are ordered by number, never by time. A date more than [`RESTORE_FUTURE_MS`] in the
+//! future means that some clock is wrong: it gives a warning, and no time selects that snapshot.
+//! A snapshot can be restored at every revision from its compaction revision to its own:
 //! newer records are dropped, but leases and users are those of the snapshot, and a note says so.
 //! Lineages can use the same revisions, so the newest lineage takes precedence, and a note says if
 //! an older one is used.
@@ -79,7 +79,7 @@ pub enum SelectError {
     /// The vault has no snapshots.
     #[error("the vault has no snapshot yet: first run `holdfast backup` on a control-plane node")]
     Empty,
-    /// Every snapshot is from the future.
+    /// Every snapshot is from the future. No selection gives this: such a date is a warning.
     #[error(
         "every snapshot is dated in the future (this machine's clock says {now}; {existing}): \
          set the clock, or select a snapshot by its number"
@@ -201,7 +201,7 @@ pub(super) fn select_from(
         return Err(SelectError::Empty);
     };
     let mut selected = match selector {
-        Selector::Latest => latest(origin, &newest_first, now_ms)?,
+        Selector::Latest => latest(head, now_ms),
         Selector::Number(number) => numbered(origin, &newest_first, number, now_ms)?,
         Selector::Revision(revision) => at_revision(origin, &newest_first, revision)?,
         Selector::Time(time_ms) => at_time(&newest_first, time_ms, now_ms)?,
@@ -229,32 +229,15 @@ pub(super) fn select_from(
     Ok(selected)
 }
 
-fn latest(
-    origin: Origin,
-    newest_first: &[&Candidate],
-    now_ms: i64,
-) -> Result<Selected, SelectError> {
-    let (future, usable): (Vec<&Candidate>, Vec<&Candidate>) =
-        newest_first.iter().partition(|candidate| candidate.is_future(now_ms));
-    let Some(chosen) = usable.first() else {
-        let (now, existing) = (text::time(now_ms), existing(origin, newest_first));
-        return Err(SelectError::OnlyFuture { now, existing });
-    };
-    let skipped: Vec<&Candidate> =
-        future.into_iter().filter(|candidate| candidate.number > chosen.number).collect();
-    let reason = match skipped.len() {
-        0 => "the newest snapshot".to_owned(),
-        _ => "the newest snapshot that is not dated in the future".to_owned(),
-    };
-    let notes = match skipped.len() {
-        0 => Vec::new(),
-        _ => vec![Note::remark(format!(
-            "skipped, because they are dated after this machine's clock ({}): {}",
-            text::time(now_ms),
-            listed(&skipped)
-        ))],
-    };
-    Ok(Selected { number: chosen.number, reason, notes, ..Selected::default() })
+fn latest(newest: &Candidate, now_ms: i64) -> Selected {
+    let warning = newest.is_future(now_ms).then(|| {
+        Note::warning(format!(
+            "snapshot {newest} is dated in the future: check this machine's clock, which says {}",
+            text::time(now_ms)
+        ))
+    });
+    let (reason, notes) = ("the newest snapshot".to_owned(), Vec::from_iter(warning));
+    Selected { number: newest.number, reason, notes, ..Selected::default() }
 }
 
 fn numbered(

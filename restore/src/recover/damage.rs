@@ -1,4 +1,4 @@
-//! What a recovery says about a damaged member, and when it leaves the choice to the operator.
+//! What a recovery says about a damaged member.
 
 use std::fmt;
 
@@ -31,7 +31,9 @@ impl Damage {
             revision: report.revision,
             is_consistent: report.is_consistent(),
             damaged_keys: damaged.take(20).map(|(key, _)| key.escape_ascii().to_string()).collect(),
-            highest: report.revision.saturating_add_unsigned(report.lost_entries),
+            highest: Some(report.highest_revision)
+                .filter(|highest| *highest < i64::MAX)
+                .unwrap_or(report.revision.saturating_add_unsigned(report.lost_entries)),
         })
     }
 
@@ -73,23 +75,14 @@ impl Survey {
         )))
     }
 
-    /// Refuses a restore that would give up a damaged member's later writes unasked. Returns the
-    /// warning of a partial salvage.
-    pub(super) fn check_damage(&self, way: Way) -> Result<Option<String>, RecoverError> {
-        let Some(damage) = &self.damage else { return Ok(None) };
-        let (origin, stored) = (self.node.prepared.origin, self.contents.revision);
-        let details =
-            format!("`holdfast salvage {}` has the details", self.place.data_dir.display());
-        if way == Way::Restore && !self.request.has_moment && damage.revision > stored {
-            return Err(RecoverError::Unfit(format!(
-                "this node's member {damage}, which is later than the {origin}'s. {details}. \
-                 Choose: --survivor continues from the salvage; --revision {stored} restores the \
-                 {origin}'s data"
-            )));
-        }
-        let is_partial = way == Way::Survivor && !damage.is_consistent;
-        Ok(is_partial.then(|| {
-            format!("keys may be missing, outdated or damaged; before you go on, {details}")
-        }))
+    /// The warning of a recovery that continues from a partial salvage.
+    pub(super) fn warn_of_damage(&self, way: Way) -> Option<String> {
+        self.damage.as_ref().filter(|damage| way == Way::Survivor && !damage.is_consistent)?;
+        let details = self.salvage_advice();
+        Some(format!("keys may be missing, outdated or damaged; before you go on, {details}"))
+    }
+
+    pub(super) fn salvage_advice(&self) -> String {
+        format!("`holdfast salvage {}` has the details", self.place.data_dir.display())
     }
 }

@@ -3,20 +3,24 @@
 //! A new cluster is begun only if no member is known to serve, and if the operator has named every
 //! voter that gives no answer: it may only be cut off.
 
+mod states;
+
 use crate::support::origin::Origin;
 use std::collections::BTreeSet;
 
 use holdfast_api::etcdserverpb::Member;
+use holdfast_policies::choice::{self, Holder};
 use serde::Serialize;
 
 use super::contents::History;
+pub(super) use states::{Details, THIS_NODE, candidates};
 
 /// What a member holds.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Data {
     /// Its cluster's id.
     pub cluster_id: u64,
-    /// Its own; 0 if its files are damaged, so that it must not start again.
+    /// Its own; 0 if it has no WAL to tell it.
     pub member_id: u64,
     /// The last revision that it has.
     pub revision: i64,
@@ -290,9 +294,6 @@ impl std::fmt::Display for Seen {
             _ if self.has(History::Empty) => f.write_str("an empty cluster that started by itself"),
             _ if self.has(History::Foreign) => f.write_str("the data of another cluster"),
             Seen::Serving(data) => write!(f, "serves with a quorum, revision {}", data.revision),
-            Seen::Holding(data) if data.member_id == 0 => {
-                write!(f, "has revision {}, but damaged files", data.revision)
-            }
             Seen::Holding(data) => write!(f, "has revision {}, without a quorum", data.revision),
             Seen::Mute(reason) => write!(f, "runs, but tells nothing: {reason}"),
             Seen::Absent(reason) => f.write_str(reason),
@@ -339,7 +340,16 @@ pub fn decide_from(
     situation: &Situation,
     lost: &[String],
 ) -> Result<Decision, Refusal> {
-    let it = Judge { origin, seen: situation, lost };
+    decide_with(origin, (situation, &Details::default()), lost)
+}
+
+/// [`decide_from`], with what only a survey knows.
+pub(super) fn decide_with(
+    origin: Origin,
+    (situation, details): (&Situation, &Details),
+    lost: &[String],
+) -> Result<Decision, Refusal> {
+    let it = Judge { origin, seen: situation, details, lost };
     it.check_identity()?;
     it.check_names()?;
     let mut decision = match it.living()? {
@@ -371,6 +381,7 @@ pub fn decide_from(
 struct Judge<'a> {
     origin: Origin,
     seen: &'a Situation,
+    details: &'a Details,
     lost: &'a [String],
 }
 
@@ -416,20 +427,12 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// This node's entry in a list of members, if its data is that member's.
+    /// This node's entry in a list of members, if that member can start on its data.
     fn own_entry(&self, cluster: &'a Data) -> Option<&'a Member> {
         let local = self.seen.local.related().filter(|it| it.cluster_id == cluster.cluster_id)?;
         let listed = cluster.members.iter().find(|member| member.id == local.member_id);
+        let listed = listed.filter(|_| !self.details.is_damaged);
         listed.filter(|member| shares_url(&member.peer_urls, &self.seen.own.peer_urls))
-    }
-
-    /// Whether it has this node's cluster id, and other records. If they could not be compared, one
-    /// of the two has what the vault has and the other does not.
-    fn differs(&self, other: &Other) -> bool {
-        let both = self.seen.local.related().zip(other.seen.related());
-        both.is_some_and(|(own, its)| {
-            own.cluster_id == its.cluster_id && !other.agrees.unwrap_or(own.history == its.history)
-        })
     }
 
     /// The other members that serve in a cluster.
@@ -456,7 +459,7 @@ impl<'a> Judge<'a> {
     fn beside(&self, cluster: &'a Data) -> Result<Decision, Refusal> {
         let living = self.seen.local.living();
         let members = Vec::from_iter(self.members_of(cluster));
-        let differing = Vec::from_iter(members.iter().filter(|it| self.differs(it)));
+        let differing = Vec::from_iter(members.iter().filter(|it| self.seen.differs(it)));
         let stands_alone =
             !differing.is_empty() && members.iter().all(|it| it.agrees != Some(true));
         let entry = self
@@ -483,7 +486,8 @@ impl<'a> Judge<'a> {
 
     /// Says what a join sets aside. If that may be the better data, only `--join` allows it.
     fn loss_by_join(&self, cluster: &'a Data, apart: Option<&Data>) -> Result<String, Refusal> {
-        let is_replaced = |it: &&Data| it.cluster_id != cluster.cluster_id && !self.is_current(it);
+        let is_replaced =
+            |it: &&Data| it.cluster_id != cluster.cluster_id && !self.seen.is_current(it);
         let own = apart
             .filter(|it| !is_replaced(it))
             .map(|it| format!("this node has data of another history, revision {}", it.revision));
@@ -600,19 +604,28 @@ impl<'a> Judge<'a> {
             let seen = self.others(|it| it.is_wanted).map(|it| format!("{}: {}", it.url, it.seen));
             return Err(Refusal::NothingToJoin { target, seen: Vec::from_iter(seen).join("; ") });
         }
-        let survivor = self.seen.local.related().filter(|data| self.is_current(data));
-        if survivor.is_none() {
+        let all = candidates(self.seen, self.details);
+        let choice = choice::choose(&all);
+        let best = choice.as_ref().map_or(self.seen.revision, |choice| choice.position.revision);
+        let chosen = choice.map(|choice| choice.chosen);
+        let member = chosen.filter(|chosen| chosen.holder == Holder::Member).map(|one| &*one.name);
+        let survivor = self.seen.local.related().filter(|_| member == Some(THIS_NODE));
+        if survivor.is_none()
+            && self.seen.local.related().is_none_or(|own| !self.seen.is_current(own))
+        {
             self.check_nothing_to_choose()?;
         }
-        let best = survivor.map_or(self.seen.revision, |data| data.revision);
         for other in &self.seen.others {
             let name = other.name.clone();
             match (&other.seen, other.seen.related()) {
                 (Seen::Mute(reason), _) => {
                     return Err(Refusal::Mute { name, reason: reason.clone() });
                 }
-                _ if self.seen.keeps_survivor && self.differs(other) => {}
-                (_, Some(data)) if self.is_current(data) && data.revision > best => {
+                _ if self.seen.keeps_survivor && self.seen.differs(other) => {}
+                (_, Some(data))
+                    if member == Some(&name)
+                        || self.seen.is_current(data) && data.revision > best =>
+                {
                     return Err(Refusal::NewerElsewhere { name, revision: data.revision });
                 }
                 (_, Some(data)) if !self.seen.keeps_survivor && self.is_unrecorded(data, best) => {
@@ -655,18 +668,6 @@ impl<'a> Judge<'a> {
         Err(Refusal::Choice { why, own: local.data().map_or(0, |it| it.revision), stored: *stored })
     }
 
-    /// Whether it has all that the vault has, or belongs to a cluster that was restored from it.
-    fn is_current(&self, data: &Data) -> bool {
-        if let Some(chosen) = self.seen.local.related().filter(|_| self.seen.keeps_survivor) {
-            return data.cluster_id == chosen.cluster_id;
-        }
-        data.revision >= self.seen.revision
-            && match data.cluster_id == self.seen.cluster_id {
-                true => data.history == History::Same,
-                false => !self.seen.former_ids.contains(&data.cluster_id),
-            }
-    }
-
     /// Whether it may have writes that are not in the vault, and that no recovery has given up.
     fn is_unrecorded(&self, data: &Data, best: i64) -> bool {
         match data.cluster_id == self.seen.cluster_id {
@@ -688,14 +689,14 @@ impl<'a> Judge<'a> {
                 seen => seen.related().is_some_and(|it| it.cluster_id == local.cluster_id),
             };
             has_data
-                && !self.differs(other)
+                && !self.seen.differs(other)
                 && voters.iter().any(|it| shares_url(&it.peer_urls, &other.peer_urls))
         };
         let fellows = Vec::from_iter(self.others(is_fellow));
         let has_target = self.seen.join.is_none() || fellows.iter().any(|it| it.is_wanted);
         let fellows = Vec::from_iter(fellows.iter().map(|other| other.seen.related()));
-        let is_fresh = fellows.iter().any(|data| data.is_none_or(|it| self.is_current(it)))
-            || self.is_current(local);
+        let is_fresh = fellows.iter().any(|data| data.is_none_or(|it| self.seen.is_current(it)))
+            || self.seen.is_current(local);
         self.own_entry(local).is_some()
             && (fellows.len() + 1) * 2 > voters.len()
             && (!fellows.is_empty() || local.cluster_id == self.seen.cluster_id)

@@ -257,7 +257,7 @@ impl Survey {
         let dirs =
             MemberDirs::new(&command.data_dir().unwrap_or_default(), command.wal_dir().as_deref());
         let (seen, planned) =
-            (self.look_in(&dirs, &self.contents).await?.0, self.situation.local.related());
+            (self.look_in(&dirs, &self.contents).await?.seen, self.situation.local.related());
         let is_newer = seen
             .related()
             .is_some_and(|data| planned.is_none_or(|old| old.revision <= data.revision));
@@ -277,9 +277,10 @@ impl Survey {
     /// With those files, the member would not have that data.
     pub fn keep_data(&self) -> Result<Decision, RecoverError> {
         let (local, dir) = (&self.situation.local, self.place.data_dir.display());
+        let state = self.damage.as_ref().map_or_else(|| local.to_string(), ToString::to_string);
         match local.related() {
             Some(data)
-                if data.member_id != 0
+                if self.damage.is_none()
                     && (!self.moves_data() || data.revision >= self.contents.revision) =>
             {
                 let reason = match self.node.prepared.files.changed().next() {
@@ -289,7 +290,7 @@ impl Survey {
                 Ok(Decision::new(Way::Keep, reason))
             }
             _ => Err(RecoverError::Unfit(format!(
-                "with those files etcd uses {dir}, which lacks the member's current data ({local}). \
+                "with those files etcd uses {dir}, which lacks the member's current data ({state}). \
                  `holdfast recover --files-at TIME` puts back files and data"
             ))),
         }

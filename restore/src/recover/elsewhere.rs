@@ -1,5 +1,5 @@
-//! Refuses a new cluster for what the members cannot tell: another store has a newer state, or a
-//! cluster that is cut off from this machine still writes to the vault.
+//! Refuses a new cluster for what the members cannot tell: a cluster that is cut off from this
+//! machine still writes to the vault, or another store has a newer state.
 
 use holdfast_vault::Vault;
 use holdfast_vault::restorable::{RecoveryPoint, Restorable, Scope, Span};

@@ -88,6 +88,9 @@ impl Run<'_> {
     async fn replace(&mut self) -> Result<(), RecoverError> {
         let Recovery { survey, decision, plan, .. } = &self.recovery;
         let (way, place) = (decision.way, survey.place.clone());
+        if way != Way::Survivor {
+            survey.forget_rescued();
+        }
         if way != Way::Keep {
             self.steps.journal.protect_data(&place)?;
             self.steps.journal.way = Some((way, plan.revision));
@@ -114,7 +117,12 @@ impl Run<'_> {
             }
             Way::Survivor => {
                 let spec = RebuildSpec::new(restore.founding().map_err(failed)?, restore.target);
-                let salvaged = survey.rescue(&survey.dirs()).await?;
+                let member = survey.rescue(&survey.dirs()).await?;
+                survey.forget_rescued();
+                let salvaged = match survey.keeps_unconfirmed(&member) {
+                    true => member.whole.clone(),
+                    false => member.confirmed.clone(),
+                };
                 let revision = survey.check_as_planned(&salvaged.report)?;
                 let (mark, is_kubernetes) = ((high_water, now_ms), survey.contents.is_kubernetes);
                 let bump = BumpDecision::decide(BumpChoice::Auto, revision, mark, is_kubernetes);

@@ -17,12 +17,11 @@ pub(super) fn founded_id(facts: &Facts) -> u64 {
 }
 
 /// The id of the cluster that still lists one of the file's members. A member's id depends on its
-/// cluster's token, which a recovery changes.
-pub(super) fn seen_id(facts: &Facts, situation: &Situation) -> Option<u64> {
+/// cluster's token, which a recovery changes. A damaged member of this node is not asked.
+pub(super) fn seen_id(facts: &Facts, situation: &Situation, is_damaged: bool) -> Option<u64> {
     let is_known = |id| facts.members.iter().any(|it| it.member_id == id);
-    // Without its log, a member does not know the id.
-    let tells = |it: &&Data| it.member_id != 0 && it.members.iter().any(|it| is_known(it.id));
-    let all = all_seen(situation);
+    let tells = |data: &&Data| data.members.iter().any(|member| is_known(member.id));
+    let all = all_seen(situation).skip(is_damaged.into());
     let mut related_first = all.clone().filter_map(Seen::related).chain(all.filter_map(Seen::data));
     related_first.find(tells).map(|it| it.cluster_id)
 }

@@ -6,7 +6,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 use holdfast_api::etcdserverpb::Member;
 use holdfast_bolt::{FileDisk, MapError};
@@ -16,18 +16,36 @@ use holdfast_core::datadir;
 use holdfast_core::disk::FileSystem;
 use holdfast_core::hashkv::{HashScope, RecordSource, hashkv};
 use holdfast_core::meta::CompactionMarks;
+use holdfast_policies::choice::Candidate;
 
 use super::contents::{Contents, Found, History, shows_installation, version};
 use super::damage::Damage;
-use super::decide::{Data, Seen};
+use super::decide::{Data, Seen, THIS_NODE};
+use super::stopped::{Reference, StoppedMember};
 use super::survey::Survey;
-use super::{RecoverError, cannot, failed, survivor};
+use super::{RecoverError, cannot, failed};
 use crate::database::rebuild::{Rebuild, RebuildSpec};
 use crate::member::check::{hashkv_of, open_database};
 use crate::member::swap::{self, DurableOps, Place, Workspace};
 use crate::read::fetch::blocking;
-use crate::salvage::{self, Backup, MemberFiles, Salvaged};
+use crate::salvage::{self, Salvaged};
 use crate::support::sandbox::Sandbox;
+
+/// What was found of this node's member.
+pub(super) struct Look {
+    pub(super) seen: Seen,
+    pub(super) damage: Option<Damage>,
+    /// What its files offer, if they were read.
+    pub(super) candidate: Option<Candidate>,
+    /// The cluster that its WAL names.
+    pub(super) cluster_id: Option<u64>,
+}
+
+impl Look {
+    pub(super) fn of(seen: Seen) -> Look {
+        Look { seen, damage: None, candidate: None, cluster_id: None }
+    }
+}
 
 /// A private copy of a member.
 pub(super) struct Copy {
@@ -72,17 +90,12 @@ impl Copy {
 
 /// A private directory on the disk of the member's data.
 pub(super) fn sandbox_beside(dirs: &MemberDirs) -> Result<Sandbox, RecoverError> {
-    let parent = dirs.data().parent().unwrap_or(dirs.data());
+    let parent = folder_beside(dirs);
     Sandbox::create(parent).map_err(cannot("make a directory in", parent))
 }
 
-pub(super) async fn salvage(
-    dirs: &MemberDirs,
-    backup: Option<Backup>,
-) -> Result<Arc<Salvaged>, RecoverError> {
-    let dirs = dirs.clone();
-    let work = move || MemberFiles::of_member(&dirs)?.salvage(backup);
-    blocking(work).await.map(Arc::new).map_err(failed)
+fn folder_beside(dirs: &MemberDirs) -> &Path {
+    dirs.data().parent().unwrap_or(dirs.data())
 }
 
 /// Builds a new member in an empty directory.
@@ -139,21 +152,33 @@ pub fn make_room(place: &Place, now_ms: i64) -> Result<(), RecoverError> {
 }
 
 impl Survey {
-    /// The state in a stopped member's files. If they are damaged or differ from the vault's
-    /// state, that state fills their holes.
-    pub(super) async fn rescue(&self, dirs: &MemberDirs) -> Result<Arc<Salvaged>, RecoverError> {
-        let alone = salvage(dirs, None).await?;
-        let is_sound = alone.report.damage.is_empty();
-        if self.request.has_moment
-            || is_sound
-                && (self.request.keeps_survivor
-                    || survivor::differences(&alone, &self.state).await? == 0)
-        {
-            return Ok(alone);
+    /// The state in a member's files, which are locked until [`StoppedMember::unlock`]. This node's
+    /// own are salvaged again only if they have changed.
+    pub(super) async fn rescue(
+        &self,
+        dirs: &MemberDirs,
+    ) -> Result<Arc<StoppedMember>, RecoverError> {
+        let is_own = dirs.db() == self.dirs().db();
+        let known = is_own.then(|| self.forget_rescued()).flatten();
+        let member = if let Some(member) = known.filter(|member| member.lock_if_unchanged(dirs)) {
+            member
+        } else {
+            let reference = (!self.request.has_moment).then(|| Reference {
+                state: &self.state,
+                folder: folder_beside(dirs),
+                is_member_chosen: self.request.keeps_survivor,
+            });
+            Arc::new(StoppedMember::examine(StoppedMember::open(dirs).await?, reference).await?)
+        };
+        if is_own {
+            *self.rescued.lock().unwrap_or_else(PoisonError::into_inner) = Some(member.clone());
         }
-        drop(alone);
-        let backup = salvage::backup_of(&self.state, sandbox_beside(dirs)?.path()).await;
-        salvage(dirs, Some(backup.map_err(failed)?)).await
+        Ok(member)
+    }
+
+    /// Gives up the last salvage, whose temporary files take room.
+    pub(super) fn forget_rescued(&self) -> Option<Arc<StoppedMember>> {
+        self.rescued.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     /// What the directories hold, and what is wrong with them.
@@ -161,38 +186,46 @@ impl Survey {
         &self,
         dirs: &MemberDirs,
         contents: &Contents,
-    ) -> Result<(Seen, Option<Damage>), RecoverError> {
+    ) -> Result<Look, RecoverError> {
         if !has_files(dirs) {
-            return Ok((Seen::Absent("has no data".to_owned()), None));
+            return Ok(Look::of(Seen::Absent("has no data".to_owned())));
         }
         let copy = match Copy::if_in_use(dirs).await {
             Ok(copy) => copy,
-            Err(error) => return Ok((Seen::Mute(error.to_string()), None)),
+            Err(error) => return Ok(Look::of(Seen::Mute(error.to_string()))),
         };
-        let still = copy.as_ref().map_or(dirs, |copy| &copy.dirs);
-        let mut salvaged = self.rescue(still).await?;
-        let Some(damage) = Damage::of(&salvaged.report) else {
-            // A sound member starts without what the vault has added.
-            if salvaged.report.has_backup_base {
-                salvaged = salvage(still, None).await?;
+        let member = self.rescue(copy.as_ref().map_or(dirs, |copy| &copy.dirs)).await?;
+        let damage = Damage::of(&member.whole.report);
+        let seen = match &damage {
+            None => Seen::Holding(read(member.confirmed.clone(), contents).await?),
+            Some(damage) if copy.is_some() => {
+                return Ok(Look::of(Seen::Mute(damage.cause.clone())));
             }
-            return Ok((Seen::Holding(read(salvaged, contents).await?), None));
+            Some(damage) => self.usable_part(&member, damage, contents).await?,
         };
-        if copy.is_some() {
-            return Ok((Seen::Mute(damage.cause), None));
-        }
-        let mut seen = Seen::Absent(format!("has data that cannot be used: {}", damage.cause));
+        member.unlock();
+        let cluster_id = member.report().ids.map(|ids| ids.cluster_id);
+        Ok(Look { seen, damage, candidate: Some(member.candidate(THIS_NODE)), cluster_id })
+    }
+
+    /// What a recovery may use of a damaged member.
+    async fn usable_part(
+        &self,
+        member: &StoppedMember,
+        damage: &Damage,
+        contents: &Contents,
+    ) -> Result<Seen, RecoverError> {
         if damage.is_consistent || damage.revision > 0 && self.request.keeps_survivor {
-            let mut data = Data { member_id: 0, ..read(salvaged, contents).await? };
+            let mut data = read(member.confirmed.clone(), contents).await?;
             let is_of_file = self.request.is_of_file();
             if is_of_file {
                 data.cluster_id = contents.cluster_id;
             }
             if !is_of_file || self.request.keeps_survivor || data.history == History::Foreign {
-                seen = Seen::Holding(data);
+                return Ok(Seen::Holding(data));
             }
         }
-        Ok((seen, Some(damage)))
+        Ok(Seen::Absent(format!("has data that cannot be used: {}", damage.cause)))
     }
 }
 

@@ -114,6 +114,7 @@ impl Survey {
         vault: &Vault,
         decision: Decision,
     ) -> Result<Recovery, RecoverError> {
+        let decision = self.with_damage(decision)?;
         let way = decision.way;
         let stays = way == Way::Keep && matches!(self.situation.local, Seen::Serving(_));
         let member =
@@ -124,7 +125,7 @@ impl Survey {
         {
             return Err(RecoverError::Unfit(alarm));
         }
-        let of_data = [self.check_damage(way)?, self.check_records(way).await?];
+        let of_data = self.check_data(way).await?;
         let is_needed = self.node.unfinished.is_some()
             || !stays
             || !self.node.prepared.works(self.request.now_ms).await;
@@ -168,7 +169,7 @@ impl Survey {
         if let Some(damage) = &self.damage {
             plan.members[0].1 = damage.to_string();
         }
-        plan.warnings.extend(of_data.into_iter().flatten());
+        plan.warnings.extend(of_data);
         if is_needed {
             plan.files = planned_files(node, binary)?;
             plan.steps = self.steps(&decision, &restore, restarts_etcd);
@@ -183,6 +184,22 @@ impl Survey {
             plan.warnings.extend(file::unused(&self.situation, way));
         }
         Ok(Recovery { plan, survey: self, decision, restore, high_water, restarts_etcd })
+    }
+
+    /// A decision from the situation alone does not know that this node's files are damaged.
+    fn with_damage(&self, decision: Decision) -> Result<Decision, RecoverError> {
+        let starts_on_data = decision.way == Way::Keep || decision.keeps_data;
+        Ok(if starts_on_data && self.damage.is_some() { self.decide(&[])? } else { decision })
+    }
+
+    /// Refuses a way that loses writes or goes on with wrong records. Returns the warnings.
+    async fn check_data(&self, way: Way) -> Result<Vec<String>, RecoverError> {
+        self.check_choice(way)?;
+        let warnings = [self.warn_of_damage(way), self.check_records(way).await?];
+        if way != Way::Survivor {
+            self.forget_rescued();
+        }
+        Ok(warnings.into_iter().flatten().collect())
     }
 
     /// A cluster with an alarm answers reads, and refuses every write. A restart does not help.

@@ -53,6 +53,12 @@ async fn connect(url: &str) -> Result<(), String> {
     }
 }
 
+/// The term of the member at `url`, and the index that it has applied.
+pub(super) async fn raft_position(login: &ClientConfig, url: &str) -> Option<(u64, u64)> {
+    let status = Client::lazy(connection(login, url)).ok()?.members()[0].status().await.ok()?;
+    Some((status.raft_term, status.raft_applied_index))
+}
+
 impl Prober<'_> {
     /// Asks `known`, and then the members that their answers name. `own` is left out.
     pub(super) async fn others(

@@ -3,6 +3,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::{Arc, Mutex};
 
 use holdfast_api::client::{ClientConfig, Pem, Tls};
 use holdfast_api::etcdserverpb::Member;
@@ -13,12 +14,14 @@ use holdfast_vault::proto::{Facts, NodeFiles};
 use super::checks::Checks;
 use super::contents::{CONFIG_MAPS, Contents, History};
 use super::damage::Damage;
-use super::decide::{Other, Seen, Situation, Way};
+use super::decide::{Details, Other, Seen, Situation, Way};
 use super::installation::{AGENT_CONFIG, Agent, Supply, config_path, field};
 use super::journal::{self, Journal, State, Swaps};
 use super::kubeadm::{Kubeadm, config_map};
+use super::local::Look;
 use super::prepare::{Identity, Prepared, choose};
 use super::probe::{Prober, host_and_port};
+use super::stopped::StoppedMember;
 use super::stored::check_same_cluster;
 use super::{RecoverError, agreement, earlier, failed, file, folders, lineages};
 use crate::member::swap::Place;
@@ -28,6 +31,7 @@ use crate::node::control_plane::coverage::StoredNodes;
 use crate::node::control_plane::files::{Disk, FileSet, Files, resolve};
 use crate::node::control_plane::layout::{Etcd, Layout, host_of};
 use crate::node::start::is_https;
+use crate::read::candidates;
 use crate::read::select::Selected;
 use crate::read::state::StateReader;
 use crate::support::origin::Origin;
@@ -97,6 +101,9 @@ pub struct Survey {
     pub(super) login: ClientConfig,
     /// What is wrong with the files of this node's member.
     pub(super) damage: Option<Damage>,
+    pub(super) details: Details,
+    /// The last salvage of those files.
+    pub(super) rescued: Mutex<Option<Arc<StoppedMember>>>,
     known: Vec<Member>,
 }
 
@@ -343,6 +350,7 @@ impl Survey {
             is_placed: false,
             keeps_survivor: request.keeps_survivor,
         };
+        let stored = candidates::state(vault, selected.clone(), &state.reader.facts()).await;
         let mut survey = Survey {
             situation,
             request,
@@ -357,10 +365,13 @@ impl Survey {
             contents,
             login,
             damage: None,
+            details: Details { stores: vec![stored.candidate], ..Details::default() },
+            rescued: Mutex::default(),
             known,
         };
         survey.ask_members(vault).await?;
-        let seen_id = of_file.and_then(|facts| file::seen_id(&facts, &survey.situation));
+        let seen_id = of_file
+            .and_then(|facts| file::seen_id(&facts, &survey.situation, survey.damage.is_some()));
         if let Some(id) = seen_id.filter(|id| *id != survey.contents.cluster_id) {
             (survey.contents.cluster_id, survey.situation.cluster_id) = (id, id);
             survey.ask_members(vault).await?;
@@ -405,8 +416,9 @@ impl Survey {
             prober.others(own, known.clone(), &join),
             prober.others(own, former, &[])
         );
-        let (mut local, damage) = here?;
-        self.recognise(vault, &mut read, None, &mut local).await;
+        let mut here = here?;
+        self.recognise(vault, &mut read, None, &mut here.seen).await;
+        let local = &here.seen;
         let is_known = |it: &Member| {
             it.peer_urls == own.peer_urls
                 || others.iter().any(|other| other.peer_urls == it.peer_urls)
@@ -424,11 +436,12 @@ impl Survey {
             }
         }
         for other in others.iter_mut().filter(|_| !self.request.has_moment) {
-            other.agrees = self.agrees(&local, other).await;
+            other.agrees = self.agrees(local, other).await;
         }
         self.situation.former_ids = read.last.iter().map(|it| it.1.etcd_cluster_id).collect();
-        self.situation.is_placed = self.is_placed(&local)?;
-        (self.situation.local, self.situation.others, self.damage) = (local, others, damage);
+        self.situation.is_placed = self.is_placed(local)? && here.damage.is_none();
+        self.situation.others = others;
+        self.note_members(here).await;
         Ok(())
     }
 
@@ -457,9 +470,9 @@ impl Survey {
         })
     }
 
-    async fn look_here(&self, contents: &Contents) -> Result<(Seen, Option<Damage>), RecoverError> {
+    async fn look_here(&self, contents: &Contents) -> Result<Look, RecoverError> {
         match (Prober { login: &self.login, contents }).member(&self.local_url()).await {
-            seen if seen.data().is_some() && !self.moves_data() => Ok((seen, None)),
+            seen if seen.data().is_some() && !self.moves_data() => Ok(Look::of(seen)),
             _ => self.look_in(&self.dirs(), contents).await,
         }
     }
@@ -478,6 +491,7 @@ impl Survey {
             return;
         }
         for (number, id) in read.last.iter().map(|it| (it.0, it.1.etcd_cluster_id)) {
+            // Without a WAL, a member knows neither its own id nor its cluster's.
             if number == self.selected.number || id != data.cluster_id && data.member_id != 0 {
                 continue;
             }
@@ -488,7 +502,7 @@ impl Survey {
             let Some(contents) = read.contents[&number].as_ref().filter(is_real) else { continue };
             let again = match url {
                 Some(url) => Some(Prober { login: &self.login, contents }.member(url).await),
-                None => self.look_here(contents).await.ok().map(|(seen, _)| seen),
+                None => self.look_here(contents).await.ok().map(|look| look.seen),
             };
             if again.is_some_and(|seen| seen.related().is_some()) {
                 data.history = History::Diverged;
@@ -507,8 +521,7 @@ impl Survey {
         let is_same = journal.data_dir.as_ref() == Some(&self.place.data_dir)
             && journal.has_moment == self.request.has_moment
             && (!journal.has_moment || revision == self.contents.revision);
-        let is_alone =
-            local.related().is_some_and(|data| data.members.len() == 1 && data.member_id != 0);
+        let is_alone = local.related().is_some_and(|data| data.members.len() == 1);
         Ok(is_same && is_alone && Swaps::of(&self.place)?.follows(before))
     }
 }

@@ -133,10 +133,14 @@ impl Survey {
         let is_due =
             way == Way::Survivor || way == Way::Keep && is_same && data.history == History::Same;
         let (dirs, serves) = (self.dirs(), matches!(local, Seen::Serving(_)));
-        let own = match serves {
+        let (own, count) = match serves {
             _ if !is_due => return Ok(None),
             true => match self.snapshot().await {
-                Ok(own) => own,
+                Ok(own) if is_same => {
+                    let count = differences(&own, &self.state).await?;
+                    (own, count)
+                }
+                Ok(own) => (own, 0),
                 Err(error) => {
                     return Ok(Some(format!(
                         "only a sample of this node's records was compared with the {origin}'s: {error}"
@@ -144,15 +148,17 @@ impl Survey {
                 }
             },
             false => {
-                self.rescue(Copy::if_in_use(&dirs).await?.as_ref().map_or(&dirs, |copy| &copy.dirs))
-                    .await?
+                let copy = Copy::if_in_use(&dirs).await?;
+                let member = self.rescue(copy.as_ref().map_or(&dirs, |copy| &copy.dirs)).await?;
+                let count = if is_same { member.differences(&self.state).await? } else { 0 };
+                member.unlock();
+                (member.confirmed.clone(), count)
             }
         };
         let id = own.report.ids.map_or(data.member_id, |ids| ids.node_id);
         let corrupt = Alarm { member_id: id, kind: AlarmType::Corrupt as u64 };
         let is_marked =
             id != 0 && own.small.entries(ALARM).any(|(key, _)| Alarm::decode(key) == Ok(corrupt));
-        let count = if is_same { differences(&own, &self.state).await? } else { 0 };
         let fault = match count {
             _ if is_marked => "etcd has marked this node's data CORRUPT".to_owned(),
             0 if serves && own.report.contradicts_tree => {

@@ -1,13 +1,12 @@
 //! `holdfast vault export`: writes a snapshot as an unencrypted file or stream.
 
 use crate::cli::input::{Backup, InputArguments};
-use crate::cli::newer::Elsewhere;
+use crate::cli::newer::{Chosen, print_last_lines};
 use crate::cli::now_ms;
 use crate::cli::point::PointArguments;
 use crate::cli::progress::Progress;
 use anyhow::{Context, bail};
 use clap::Args;
-use futures::future::OptionFuture;
 use holdfast_restore::export::{Destination, ExportError, Exported};
 use holdfast_restore::fetch::{self, FetchError};
 use holdfast_restore::plan::{BumpChoice, BumpDecision};
@@ -53,9 +52,8 @@ pub(super) async fn export(arguments: &ExportArguments) -> anyhow::Result<ExitCo
         }
     };
     let Backup { mut vault, place, .. } = arguments.backup.open().await?;
-    let (elsewhere, which) = (place.as_ref().map(Elsewhere::of).transpose()?, &arguments.which);
-    let warning = OptionFuture::from(elsewhere.as_ref().map(|others| others.warn(&vault, which)));
-    let selected = tokio::join!(which.select(vault.chain()), warning).0?;
+    let Chosen { selected, objections } =
+        Chosen::select((&vault, place.as_ref()), &arguments.which).await?;
     let state = StateReader::open(&mut vault, &selected).await?;
     let mark = match arguments.bump {
         BumpChoice::Auto => point::high_water(vault.chain(), &selected).await,
@@ -81,6 +79,7 @@ pub(super) async fn export(arguments: &ExportArguments) -> anyhow::Result<ExitCo
         let exported = fetch::export(&state, &arguments.to, bump.to).await?;
         drop(progress);
         outln!("{exported}");
+        print_last_lines(&objections, state.revision());
         return Ok(ExitCode::SUCCESS);
     };
     errln!("{selection}");
@@ -91,6 +90,7 @@ pub(super) async fn export(arguments: &ExportArguments) -> anyhow::Result<ExitCo
     match exported {
         Ok(exported) => {
             errln!("{}", Exported { path: arguments.to.clone(), ..exported });
+            print_last_lines(&objections, state.revision());
             Ok(ExitCode::SUCCESS)
         }
         // The reader closed the pipe: exit with SIGPIPE's code.

@@ -159,6 +159,19 @@ impl super::vault::Vault {
     pub async fn newest_facts(&self) -> Result<crate::proto::Facts, SnapshotError> {
         Ok(base::Base::load(self.chain()).await?.facts().cloned().unwrap_or_default())
     }
+
+    /// The facts of a snapshot.
+    ///
+    /// # Errors
+    /// Its body cannot be read.
+    #[doc(hidden)]
+    #[crate::boxed]
+    pub async fn facts(
+        &self,
+        entry: &CatalogueEntry,
+    ) -> Result<crate::proto::Facts, SnapshotError> {
+        Ok(read_body(self.chain(), entry).await?.body.facts.unwrap_or_default())
+    }
 }
 
 /// A message's revision; (0, 0) if it has none.

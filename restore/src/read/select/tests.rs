@@ -21,7 +21,7 @@ fn four() -> Vec<Candidate> {
 }
 
 #[test]
-fn latest_is_the_highest_number_not_dated_in_the_future() {
+fn latest_is_the_highest_number_whatever_the_clocks_say() {
     let mut all = four();
     all[1].taken_ms = NOW - HOUR;
     assert_eq!(select(&all, Selector::Latest, NOW).unwrap().number, 20);
@@ -29,11 +29,10 @@ fn latest_is_the_highest_number_not_dated_in_the_future() {
     assert_eq!(select(&all, Selector::Latest, NOW).unwrap().number, 20);
     all[3].taken_ms += 1;
     let selected = select(&all, Selector::Latest, NOW).unwrap();
-    assert_eq!(selected.number, 12);
-    assert!(selected.notes[0].contains("20 (revision 800"), "{selected:?}");
+    assert_eq!(selected.number, 20);
+    assert!(selected.notes[0].starts_with("WARNING: snapshot 20 (revision 800"), "{selected:?}");
     all.iter_mut().for_each(|one| one.taken_ms = NOW + 2 * RESTORE_FUTURE_MS);
-    let error = select(&all, Selector::Latest, NOW).unwrap_err();
-    assert!(error.to_string().contains("20 (revision 800"), "{error}");
+    assert_eq!(select(&all, Selector::Latest, NOW).unwrap().number, 20);
     assert_eq!(select(&all, Selector::Number(20), NOW).unwrap().number, 20);
     assert_eq!(select(&[], Selector::Latest, NOW), Err(SelectError::Empty));
 }
@@ -135,10 +134,9 @@ proptest! {
             }
             Err(error) => prop_assert!(!possible, "{}", error),
         }
-        if let Ok(selected) = select(&all, Selector::Latest, NOW) {
-            let better =
-                all.iter().any(|one| one.number > selected.number && !one.is_future(NOW));
-            prop_assert!(!better);
+        let newest = all.iter().map(|one| one.number).max();
+        for now_ms in [0, NOW, i64::MAX] {
+            prop_assert_eq!(select(&all, Selector::Latest, now_ms).ok().map(|one| one.number), newest);
         }
     }
 }

@@ -86,6 +86,31 @@ fn a_database_without_its_log_can_be_continued_but_not_started() {
 }
 
 #[test]
+fn a_damaged_member_can_be_continued_but_not_started() {
+    let details = Details { is_damaged: true, ..Details::default() };
+    let way = |words: &[&str], lost: &[String]| {
+        decide_with(Origin::Vault, (&situation(words), &details), lost).unwrap().way
+    };
+    assert_eq!(way(&["110", "100", "-"], &["cp3".into()]), Way::Survivor);
+    assert_eq!(way(&["110", "q", "q"], &[]), Way::Join);
+}
+
+#[test]
+fn a_survivor_that_has_missed_a_change_of_users_gives_way_to_the_vault() {
+    let at = |holder, name, index| {
+        choice::Candidate::new(holder, name, choice::Position::new(VAULT, index))
+    };
+    for (index, expected) in [(69, Way::Restore), (70, Way::Survivor)] {
+        let (own, stores) =
+            (Some(at(Holder::Member, THIS_NODE, index)), vec![at(Holder::Vault, "", 70)]);
+        let details = Details { own, stores, ..Details::default() };
+        let seen = (&situation(&["100", "-", "-"]), &details);
+        let decision = decide_with(Origin::Vault, seen, &["cp2".into(), "cp3".into()]);
+        assert_eq!(decision.unwrap().way, expected);
+    }
+}
+
+#[test]
 fn a_member_of_a_cluster_that_was_replaced_is_no_survivor() {
     let mut situation = situation(&["150", "-", "-"]);
     (situation.cluster_id, situation.former_ids) = (8, [7].into());

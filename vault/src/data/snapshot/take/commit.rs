@@ -108,11 +108,9 @@ pub(super) async fn commit(
     let spills = prepared.added.iter().filter(|object| object.kind() == ObjectKind::Spill);
     let spilled: u64 = spills.map(|object| object.size_bytes).sum();
     let uploaded_bytes = prepared.segment_bytes + spilled + body.size_bytes;
-    let entry = CatalogueEntry {
-        uploaded_bytes,
-        clock_ahead_ms: Some(clocks.own_ms.saturating_sub(store_ms)),
-        ..entry(prepared, &body, lineage.lineage_id.clone())
-    };
+    let entry = entry(prepared, &body, lineage.lineage_id.clone());
+    let clock_ahead_ms = Some(clocks.own_ms.saturating_sub(store_ms));
+    let entry = CatalogueEntry { uploaded_bytes, clock_ahead_ms, ..entry };
     let facts = &prepared.facts;
     let mut draft = Draft::of(Kind::Snapshot, 0, "");
     draft.added = prepared.added.clone();

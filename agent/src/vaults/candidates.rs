@@ -1,0 +1,198 @@
+//! Collects what the stores offer to [`holdfast_policies::choice`]: the vault, its replicas, its
+//! fallback chains, and the spool of this machine's agent.
+
+use super::VaultPlace;
+use futures::future::join_all;
+use holdfast_policies::choice::{self, Candidate, Holder, Position, Quality, Timeline};
+use holdfast_restore::candidates::{DefaultState, default_state};
+use holdfast_restore::point::{self, PointError};
+use holdfast_restore::select::Selected;
+use holdfast_restore::text;
+use holdfast_vault::chain::Names;
+use holdfast_vault::format::ClusterId;
+use holdfast_vault::proto::CatalogueEntry;
+use holdfast_vault::relief::reliefs;
+use holdfast_vault::{Vault, VaultError, VaultOptions};
+use std::error::Error;
+use std::time::Duration;
+
+/// The most commits of a fallback chain that are listed.
+const MAX_COMMITS: usize = 100_000;
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// Where states of the vault's cluster can lie.
+#[non_exhaustive]
+pub struct Places<'a> {
+    /// The store of the vault that is read.
+    pub own: &'a VaultPlace,
+    /// The other stores of its configuration.
+    pub others: &'a [VaultPlace],
+    /// How long each of them may take.
+    pub timeout: Duration,
+}
+
+impl<'a> Places<'a> {
+    /// These stores.
+    pub fn new(own: &'a VaultPlace, others: &'a [VaultPlace], timeout: Duration) -> Places<'a> {
+        Places { own, others, timeout }
+    }
+}
+
+/// What the stores hold.
+#[non_exhaustive]
+pub struct Collected {
+    /// The vault's default state.
+    pub state: DefaultState,
+    /// That state first, and then all others.
+    pub all: Vec<Candidate>,
+}
+
+impl Collected {
+    /// What may hold more than the vault's default state, the furthest first. The vault itself is
+    /// among them if it has lost something.
+    pub fn objections(&self) -> Vec<&Candidate> {
+        choice::take(&self.all[0], &self.all).objections
+    }
+
+    /// The stores that could not be asked.
+    pub fn unreachable(&self) -> impl Iterator<Item = &Candidate> {
+        self.all.iter().filter(|candidate| candidate.quality == Quality::Unreachable)
+    }
+}
+
+/// Looks everywhere at once. `newest` selects the vault's newest state, and `spooled` gives the
+/// last revision in the spool.
+///
+/// # Errors
+/// The vault's own state cannot be found.
+pub async fn collect<E: From<PointError>>(
+    vault: &Vault,
+    places: &Places<'_>,
+    newest: impl Future<Output = Result<Selected, E>>,
+    spooled: impl Future<Output = Option<i64>>,
+) -> Result<Collected, E> {
+    let own = async { Ok::<_, E>(default_state(vault, newest.await?).await?) };
+    let copies = join_all(places.others.iter().map(|store| of_copy(vault, store, places.timeout)));
+    let (state, copies, fallbacks, spooled) =
+        futures::join!(own, copies, of_fallback_chains(vault, places), spooled);
+    let state = state?;
+    let mut all = vec![state.candidate.clone()];
+    all.extend(state.incomplete.clone().into_iter().chain(copies).chain(fallbacks));
+    all.extend(spooled.map(|revision| {
+        let mut spool = Candidate::new(Holder::Spool, "", Position::new(revision, 0));
+        spool.text = format!(
+            "the agent's spool on this machine has the log up to revision {revision}: start the \
+             agent, which uploads its spool also without etcd, and run this again"
+        );
+        spool
+    }));
+    Ok(Collected { state, all })
+}
+
+/// Opens a cluster in a store.
+///
+/// # Errors
+/// The store has no vault, or the cluster does not open.
+pub async fn open_in(store: &VaultPlace, cluster: ClusterId) -> Result<Vault, Failure> {
+    let options = VaultOptions { cluster: Some(cluster), ..store.options() };
+    let no_vault = || format!("there is no vault; {}", store.first_copy_advice()).into();
+    if store.is_unused_folder() {
+        return Err(no_vault());
+    }
+    match Vault::open(store.store(false)?, options).await {
+        Err(VaultError::NoVault { .. }) => Err(no_vault()),
+        opened => Ok(opened?),
+    }
+}
+
+async fn read(
+    store: &VaultPlace,
+    cluster: ClusterId,
+    timeout: Duration,
+) -> Result<(Vault, DefaultState), Failure> {
+    let reading = async {
+        let vault = open_in(store, cluster).await?;
+        let state = default_state(&vault, point::select(vault.chain(), None).await?).await?;
+        Ok((vault, state))
+    };
+    let read = tokio::time::timeout(timeout, reading).await;
+    read.unwrap_or_else(|_| Err("it did not answer in time".into()))
+}
+
+/// A state that is offered as it is: what its store has lost is of no use.
+fn offered(holder: Holder, state: &DefaultState) -> (Candidate, String) {
+    let mut candidate = state.candidate.clone();
+    let revision = candidate.position.revision;
+    (candidate.holder, candidate.bound.revision) = (holder, revision);
+    (candidate, format!("has a newer state, revision {revision} of {}", text::time(state.time_ms)))
+}
+
+#[holdfast_vault::boxed(?Send)]
+async fn of_copy(vault: &Vault, store: &VaultPlace, timeout: Duration) -> Candidate {
+    let (address, role) =
+        (&store.address, if store.store_number == 0 { "vault" } else { "replica" });
+    let (copy, state) = match read(store, vault.access().cluster(), timeout).await {
+        Ok(read) => read,
+        Err(error) => {
+            let text =
+                format!("the {role} {address} may have a newer state, but cannot be read: {error}");
+            return unknown(Holder::Replica, &address.to_string(), Quality::Unreachable, text);
+        }
+    };
+    let (mut candidate, newer) = offered(Holder::Replica, &state);
+    candidate.text = format!("the {role} {address} {newer}: choose it with --from");
+    let lineage = |vault: &Vault| vault.head().lineage.clone().unwrap_or_default().lineage_id;
+    candidate.timeline = match copy.head().number > vault.head().number {
+        _ if lineage(&copy) == lineage(vault) => Timeline::Current,
+        true => Timeline::Later,
+        false => Timeline::Abandoned,
+    };
+    candidate
+}
+
+/// The fallback chains that the vault's own snapshots have not replaced. They are no part of its
+/// chain, so only the store's clock tells which were written last.
+#[holdfast_vault::boxed(?Send)]
+async fn of_fallback_chains(vault: &Vault, places: &Places<'_>) -> Vec<Candidate> {
+    let stored_ms = |entry: &CatalogueEntry| entry.moment_ms() - entry.clock_ahead_ms.unwrap_or(0);
+    let newest_ms = vault.chain().catalogue().latest().map_or(0, stored_ms);
+    let chains = match reliefs(vault.store()).await {
+        Ok(chains) => chains,
+        Err(error) => {
+            let text = format!("cannot look for fallback chains: {error}");
+            return vec![unknown(Holder::FallbackChain, "", Quality::Unreachable, text)];
+        }
+    };
+    let mut all = Vec::new();
+    for chain in chains.iter().filter(|chain| chain.stands_for == vault.access().cluster()) {
+        let (name, folder) = (chain.cluster.to_string(), Names::new(chain.cluster).commits());
+        let commits = vault.store().list_all(&folder, MAX_COMMITS).await;
+        // The first commit of a chain has no snapshot.
+        if commits
+            .is_ok_and(|all| all.len() < 2 || all.iter().all(|one| one.modified_ms < newest_ms))
+        {
+            continue;
+        }
+        let advice = format!("choose it with --cluster {name}");
+        all.push(match read(places.own, chain.cluster, places.timeout).await {
+            Ok((_, state)) => {
+                let (mut candidate, newer) = offered(Holder::FallbackChain, &state);
+                candidate.text = format!("a fallback chain {newer}: {advice}");
+                candidate
+            }
+            Err(_) => {
+                let text =
+                    format!("a fallback chain has later snapshots: {advice} and the recovery key");
+                unknown(Holder::FallbackChain, &name, Quality::Unreadable, text)
+            }
+        });
+    }
+    all
+}
+
+fn unknown(holder: Holder, name: &str, quality: Quality, text: String) -> Candidate {
+    let mut candidate = Candidate::new(holder, name, Position::default());
+    (candidate.quality, candidate.bound.revision, candidate.text) = (quality, i64::MAX, text);
+    candidate
+}

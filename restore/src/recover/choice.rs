@@ -1,0 +1,133 @@
+//! Asks [`holdfast_policies::choice`] about the state that a recovery would use, and words its
+//! question.
+
+use holdfast_policies::choice::{self, Candidate, Holder, Timeline};
+
+use super::RecoverError;
+use super::decide::{self, Decision, Refusal, Seen, THIS_NODE, Way};
+use super::local::Look;
+use super::probe::raft_position;
+use super::stopped::StoppedMember;
+use super::survey::Survey;
+
+impl Survey {
+    /// Adds what other stores hold beyond the vault.
+    #[doc(hidden)]
+    pub fn consider(&mut self, others: impl IntoIterator<Item = Candidate>) {
+        self.details.stores.extend(others);
+    }
+
+    /// Decides, with all that was seen. `lost`: the members that the operator has named.
+    ///
+    /// # Errors
+    /// See [`Refusal`].
+    #[doc(hidden)]
+    pub fn decide(&self, lost: &[String]) -> Result<Decision, Refusal> {
+        decide::decide_with(self.node.prepared.origin, (&self.situation, &self.details), lost)
+    }
+
+    /// Takes over what was found of this node's member, and asks the running members that have no
+    /// quorum how far they have come.
+    pub(super) async fn note_members(&mut self, look: Look) {
+        let Look { seen, damage, mut candidate, cluster_id } = look;
+        let is_former =
+            |id: u64| id != self.situation.cluster_id && self.situation.former_ids.contains(&id);
+        if let Some(candidate) = &mut candidate
+            && cluster_id.is_some_and(is_former)
+            && !self.request.is_of_file()
+        {
+            candidate.timeline = Timeline::Abandoned;
+        }
+        let own = candidate.is_none().then(|| (THIS_NODE.to_owned(), self.local_url(), &seen));
+        let others = self.situation.others.iter();
+        let others = others.map(|other| (other.name.clone(), other.url.clone(), &other.seen));
+        let running = others.chain(own).filter(|(.., seen)| matches!(seen, Seen::Holding(_)));
+        let login = &self.login;
+        let asked =
+            Vec::from_iter(running.map(|(name, url, _)| async move {
+                Some((name, raft_position(login, &url).await?))
+            }));
+        self.details.applied =
+            futures::future::join_all(asked).await.into_iter().flatten().collect();
+        (self.details.own, self.details.is_damaged) = (candidate, damage.is_some());
+        (self.situation.local, self.damage) = (seen, damage);
+    }
+
+    /// Whether a new cluster gets this member's unconfirmed entries.
+    pub(super) fn keeps_unconfirmed(&self, member: &StoppedMember) -> bool {
+        let all = decide::candidates(&self.situation, &self.details);
+        let mut own = member.candidate(THIS_NODE);
+        let known = all.iter().find(|known| known.name == THIS_NODE);
+        own.timeline = known.map_or(own.timeline, |known| known.timeline);
+        own.keeps_unconfirmed(&all)
+    }
+
+    /// Refuses a way that may give up writes, unless the operator has chosen it. A cluster whose
+    /// members have a quorum needs no choice.
+    pub(super) fn check_choice(&self, way: Way) -> Result<(), RecoverError> {
+        let (request, situation) = (&self.request, &self.situation);
+        let has_fellows =
+            situation.others.iter().any(|other| !matches!(other.seen, Seen::Absent(_)));
+        let holder = match way {
+            _ if request.has_moment || request.keeps_survivor || request.keeps_data => {
+                return Ok(());
+            }
+            Way::Restore => Holder::Vault,
+            Way::Survivor => Holder::Member,
+            Way::Keep
+                if !has_fellows && !situation.is_placed && situation.local.living().is_none() =>
+            {
+                Holder::Member
+            }
+            Way::Keep | Way::Join | Way::Files => return Ok(()),
+        };
+        let all = decide::candidates(situation, &self.details);
+        let is_used = |one: &&Candidate| {
+            one.holder == holder && (holder == Holder::Vault || one.name == THIS_NODE)
+        };
+        let Some(used) = all.iter().find(is_used) else { return Ok(()) };
+        match choice::take(used, &all).objections.first() {
+            Some(objection) => Err(RecoverError::Unfit(self.question(objection, way))),
+            None => Ok(()),
+        }
+    }
+
+    /// Says what may hold more, and names a command for each answer.
+    fn question(&self, objection: &Candidate, way: Way) -> String {
+        let (origin, stored) = (self.node.prepared.origin, self.contents.revision);
+        let restore = format!("--revision {stored} restores the {origin}'s data");
+        let more = match objection.bound.revision {
+            i64::MAX => "writes in a WAL file that is missing".to_owned(),
+            _ if objection.timeline == Timeline::Later => {
+                format!("writes of another history, up to revision {}", objection.position.revision)
+            }
+            revision if revision > stored => format!("writes up to revision {revision}"),
+            _ => "later changes of users".to_owned(),
+        };
+        match objection.holder {
+            Holder::Member if objection.name == THIS_NODE => {
+                let (state, details) = (self.damage.as_ref(), self.salvage_advice());
+                let state = state.map(|damage| format!("{damage}. It ")).unwrap_or_default();
+                let answers = match objection.position.revision {
+                    0 => "Choose: salvage it with an earlier snapshot (--file)",
+                    _ => "Choose: --survivor continues from the salvage",
+                };
+                format!(
+                    "this node's member {state}may have {more}, which the {origin} lacks. \
+                     {details}. {answers}; {restore}"
+                )
+            }
+            Holder::Member => {
+                format!("{} may have {more}. Choose: recover there; {restore}", objection.name)
+            }
+            _ if objection.text.is_empty() => format!(
+                "the {origin} may have later changes of users than this node. Choose: --survivor \
+                 continues from this node's data; {restore}"
+            ),
+            _ if way == Way::Restore => {
+                format!("{}, or give --revision {stored} to do without it", objection.text)
+            }
+            _ => format!("{}, or give --survivor to do without it", objection.text),
+        }
+    }
+}
