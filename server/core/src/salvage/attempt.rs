@@ -14,7 +14,7 @@ use super::log::{self, Entry};
 use super::replay::{Outcome, Replay, Replayed};
 use super::scan::FIRST_ESTIMATED_SUB;
 use super::{Doubt, Remains, Report, SalvageError, Salvaged};
-use crate::buckets::SmallBuckets;
+use crate::buckets::{AUTH_ROLES, AUTH_USERS, LEASE, SmallBuckets};
 use crate::revision::Revision;
 
 /// Each replay reads the records and the entries before its anchor again.
@@ -312,8 +312,38 @@ impl<'a> Attempt<'a> {
         for unknown in &replayed.unknown {
             self.report.doubt_key(&unknown.key, Doubt::Outdated);
         }
+        if let Some(small) =
+            replayed.stored_small.as_ref().filter(|_| !self.history.is_from_database)
+        {
+            self.compare_buckets(small);
+        }
         self.last_match = Some(replayed.last_match);
         self.before_unconfirmed = replayed.before_unconfirmed.take();
+    }
+
+    /// A lost entry that has changed only a lease or a user shifts no revision. Then the buckets of
+    /// a replay differ from those that the database has for the same entry.
+    fn compare_buckets(&mut self, replayed: &SmallBuckets) {
+        let database = &self.remains.database;
+        let is_current = |stored: &&Checkpoint| {
+            stored.index == database.applied_index && stored.lost.is_empty() && !stored.is_outdated
+        };
+        let Some(Checkpoint { small: stored, .. }) = database.checkpoints.iter().find(is_current)
+        else {
+            return;
+        };
+        // etcd 3.4 salts a password anew with each replay, so only the names are compared.
+        let has_other_names = |bucket| {
+            let [one, other] = [replayed, stored].map(|small| small.entries(bucket));
+            one.map(|(name, _)| name).ne(other.map(|(name, _)| name))
+        };
+        if has_other_names(AUTH_USERS)
+            || replayed.entries(AUTH_ROLES).ne(stored.entries(AUTH_ROLES))
+        {
+            weigh(Finding::OutdatedUsers, &mut self.report);
+        } else if has_other_names(LEASE) {
+            weigh(Finding::OtherLeases, &mut self.report);
+        }
     }
 
     fn merge(&mut self, new: impl Iterator<Item = Located>) {

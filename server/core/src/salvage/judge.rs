@@ -33,6 +33,8 @@ pub(super) enum Finding {
     OutdatedUsers,
     /// The bucket of the leases was put together from other pages.
     RebuiltLeases,
+    /// The WAL gives other leases than the database has.
+    OtherLeases,
     /// So many leases that keys have are lost.
     LostLeases(usize),
 }
@@ -92,6 +94,9 @@ pub(super) fn weigh(finding: Finding, report: &mut Report) {
             notes,
             "the leases are from freed pages and the WAL; those without keys may differ".into(),
         ),
+        Finding::OtherLeases => {
+            (notes, "the leases are from the WAL; those without keys may differ".into())
+        }
         Finding::LostLeases(count) => {
             (doubts, format!("leases are lost, and get a TTL of one hour: {count}"))
         }

@@ -33,6 +33,8 @@ pub(super) struct Replayed {
     pub(super) has_other_versions: bool,
     /// The revision at the database's consistent index, if the replay has passed that.
     pub(super) stored_revision: Option<i64>,
+    /// The buckets there, if a term has begun on the way and no sound tree gives the revisions.
+    pub(super) stored_small: Option<SmallBuckets>,
     /// The keys of requests of which nothing tells whether they were refused.
     pub(super) skipped: Vec<(Vec<u8>, Doubt)>,
     /// Whether any permission was not known.
@@ -136,6 +138,7 @@ impl Replay<'_> {
             confirmed: 0,
             has_other_versions: false,
             stored_revision: (anchor.index == applied).then_some(anchor.revision),
+            stored_small: None,
             outcome: Outcome::Contradicted(anchor),
             skipped: Vec::new(),
             has_guessed: false,
@@ -185,6 +188,10 @@ impl Replay<'_> {
             }
             if entry.index == applied {
                 replayed.stored_revision = Some(revision);
+                let last_start = remains.log.term_starts(applied).last();
+                if self.checks_compares && last_start.is_some_and(|start| *start > anchor.index) {
+                    replayed.stored_small = Some(machine.small_buckets()?);
+                }
             }
         }
         Ok(Replayed { outcome: Outcome::Finished(machine.into_small_buckets()?), ..replayed })
