@@ -8,6 +8,7 @@ use holdfast_agent::log::last_spooled_revision;
 use holdfast_agent::vaults;
 use holdfast_agent::vaults::candidates::{Collected, Places, collect};
 use holdfast_policies::choice::{Candidate, Holder};
+use holdfast_restore::candidates::prefer_whole;
 use holdfast_restore::note::Note;
 use holdfast_restore::point;
 use holdfast_restore::select::Selected;
@@ -41,11 +42,16 @@ impl Chosen {
             let newest =
                 async { selecting.await.inspect(|newest| printed.clone_from(&newest.notes)) };
             let collected = collect(vault, &places, newest, spooled).await?;
-            let notes = collected.state.selected.notes.iter();
-            let new = notes.filter(|note| note.as_warning().is_some() && !printed.contains(note));
-            new.for_each(|note| errln!("{note}"));
+            print_new_warnings(&collected.state.selected, &printed);
             return Ok(Chosen::with_others(collected.state.selected.clone(), &collected, true));
         }
+        let selecting = async {
+            let chosen = selecting.await?;
+            let printed = chosen.notes.clone();
+            let selected = prefer_whole(vault, chosen, !which.names_snapshot()).await?;
+            print_new_warnings(&selected, &printed);
+            anyhow::Ok(selected)
+        };
         let has_others = !others.is_empty() || state_directory.is_some();
         let looking = (has_others && which.may_reach_beyond())
             .then(|| collect(vault, &places, point::select(vault.chain(), None), spooled));
@@ -81,6 +87,11 @@ impl Chosen {
         }
         Chosen { selected, objections: objections.into_iter().cloned().collect() }
     }
+}
+
+fn print_new_warnings(selected: &Selected, printed: &[Note]) {
+    let is_new = |note: &&Note| note.as_warning().is_some() && !printed.contains(note);
+    selected.notes.iter().filter(is_new).for_each(|note| errln!("{note}"));
 }
 
 /// Repeats what may hold more than the state at `revision`, where a long output ends.

@@ -127,6 +127,11 @@ impl PointArguments {
             .filter(|_| !self.is_default())
     }
 
+    /// Whether `--snapshot` is given.
+    pub(crate) fn names_snapshot(&self) -> bool {
+        self.snapshot.is_some()
+    }
+
     /// Whether [`PointArguments::reaches_beyond`] can be true.
     pub(crate) fn may_reach_beyond(&self) -> bool {
         self.snapshot.is_none() || self.revision.is_some()

@@ -244,9 +244,13 @@ impl Run<'_> {
             return Chosen::select((vault, None), &source.which).await;
         };
         if place.configured.is_none() && !place.is_past() {
-            // It names the replicas.
+            // It names the replicas and the spool.
             let parse = |(path, content): (String, _)| Config::parse(content, path.as_ref()).ok();
-            place.configured = node.agent_config().and_then(parse).map(|config| config.vault);
+            let config = node.agent_config().and_then(parse);
+            place.configured = config.as_ref().map(|config| config.vault.clone());
+            let is_own =
+                |config: &Config| config.vault.store_number(&place.place.address).is_some();
+            place.config = place.config.take().or(config.filter(is_own));
         }
         source.select(place, vault).await
     }

@@ -115,4 +115,7 @@ async fn revisions_that_a_database_has_lost_are_an_alarm_and_fail_a_drill() {
     etcd.ctl(&["compact", "--physical", "5"]);
     assert_reported(&site, LOST, false).await;
     assert!(on_vault(&site, "drill").await.succeeded);
+    let export = format!("vault export --to {}", site.path("later.db").display());
+    let said = messages(&on_vault(&site, &export).await);
+    assert!(said.contains("gives all of revision 2"), "a compaction ends no loss: {said}");
 }

@@ -10,7 +10,7 @@ use holdfast_restore::select::Selected;
 use holdfast_restore::text;
 use holdfast_vault::chain::Names;
 use holdfast_vault::format::ClusterId;
-use holdfast_vault::proto::CatalogueEntry;
+use holdfast_vault::proto::{CatalogueEntry, Commit};
 use holdfast_vault::relief::reliefs;
 use holdfast_vault::{Vault, VaultError, VaultOptions};
 use std::error::Error;
@@ -142,13 +142,24 @@ async fn of_copy(vault: &Vault, store: &VaultPlace, timeout: Duration) -> Candid
     };
     let (mut candidate, newer) = offered(Holder::Replica, &state);
     candidate.text = format!("the {role} {address} {newer}: choose it with --from");
-    let lineage = |vault: &Vault| vault.head().lineage.clone().unwrap_or_default().lineage_id;
-    candidate.timeline = match copy.head().number > vault.head().number {
-        _ if lineage(&copy) == lineage(vault) => Timeline::Current,
-        true => Timeline::Later,
-        false => Timeline::Abandoned,
-    };
+    candidate.timeline = timeline_of(copy.head(), vault.head());
     candidate
+}
+
+/// A copy that has become the vault for a while has commits of its own, so their numbers tell
+/// nothing. Its timeline is abandoned only if the vault's chain has gone on from it.
+fn timeline_of(copy: &Commit, vault: &Commit) -> Timeline {
+    let id = copy.lineage.as_ref().map(|lineage| &lineage.lineage_id);
+    let mut known = vault.lineage.iter().chain(&vault.earlier_lineages);
+    if id == vault.lineage.as_ref().map(|lineage| &lineage.lineage_id) {
+        Timeline::Current
+    } else if known.any(|one| id == Some(&one.lineage_id) || id == Some(&one.parent_id))
+        || copy.number < vault.floor
+    {
+        Timeline::Abandoned
+    } else {
+        Timeline::Later
+    }
 }
 
 /// The fallback chains that the vault's own snapshots have not replaced. They are no part of its
@@ -195,4 +206,24 @@ fn unknown(holder: Holder, name: &str, quality: Quality, text: String) -> Candid
     let mut candidate = Candidate::new(holder, name, Position::default());
     (candidate.quality, candidate.bound.revision, candidate.text) = (quality, i64::MAX, text);
     candidate
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_vault::proto::Lineage;
+
+    fn head(number: u64, id: &'static str, parent: &'static str) -> Commit {
+        let (lineage_id, parent_id) = (id.into(), parent.into());
+        let lineage = Some(Lineage { lineage_id, parent_id, ..Lineage::default() });
+        Commit { number, lineage, ..Commit::default() }
+    }
+
+    #[test]
+    fn the_timeline_of_a_replica_that_took_over_is_later_although_it_has_fewer_commits() {
+        let (vault, replica) = (head(9, "first", ""), head(5, "second", "first"));
+        assert_eq!(timeline_of(&replica, &vault), Timeline::Later);
+        assert_eq!(timeline_of(&vault, &replica), Timeline::Abandoned);
+        assert_eq!(timeline_of(&head(3, "first", ""), &vault), Timeline::Current);
+    }
 }

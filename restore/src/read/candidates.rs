@@ -1,8 +1,9 @@
 //! What one store offers to [`holdfast_policies::choice`]: the state that counts unless a person
 //! chooses another, and how far the store may reach beyond it.
 
-use holdfast_policies::choice::{Candidate, Holder, Position, Quality};
+use holdfast_policies::choice::{Candidate, Holder, Position, Quality, Timeline};
 use holdfast_vault::Vault;
+use holdfast_vault::log::Until;
 use holdfast_vault::proto::{CatalogueEntry, Facts};
 
 use super::point::{self, PointError, Points};
@@ -24,7 +25,7 @@ pub struct DefaultState {
 }
 
 /// The default state, given the `newest`. A snapshot that lacks records gives way to the last whole
-/// one of its timeline, with the log after that.
+/// one, with the log after that. Later snapshots of its member stay the default, with a doubt.
 ///
 /// # Errors
 /// That log cannot be read.
@@ -33,33 +34,91 @@ pub async fn default_state(vault: &Vault, newest: Selected) -> Result<DefaultSta
     let entry = entry_of(vault, &newest);
     // A body that cannot be read fails the restore itself, with the cause.
     let facts = vault.facts(&entry).await.unwrap_or_default();
-    if facts.missing_revisions == 0 {
-        return Ok(state(vault, newest, &facts).await);
-    }
+    let whole = match facts.missing_revisions {
+        0 => None,
+        _ => last_whole(vault, entry.number).await,
+    };
+    let Some((base, whole)) = whole else {
+        return Ok(state(vault, with_loss_named(vault, newest, &facts), &facts).await);
+    };
     let (number, revision) = (entry.number, newest.revision(entry.revision));
-    let lack = format!("snapshot {number} lacks records, because its member had lost them");
-    let earlier = vault.chain().catalogue().entries().rev();
-    let earlier = earlier.filter(|one| one.number < number && one.lineage_id == entry.lineage_id);
-    for base in Vec::from_iter(earlier) {
-        let whole = vault.facts(base).await.ok().filter(|facts| facts.missing_revisions == 0);
-        let Some(whole) = whole else { continue };
-        let mut selected = Points::find(vault.chain()).await?.last_after(base).await?;
-        selected.notes.push(Note::warning(format!("{lack}, so snapshot {} counts", base.number)));
-        let name = number.to_string();
-        let mut incomplete = Candidate::new(Holder::IncompleteSnapshot, &name, Position::default());
-        (incomplete.quality, incomplete.bound.revision) = (Quality::Partial, revision);
-        incomplete.text = format!(
-            "snapshot {number} has later writes, up to revision {revision}, but lacks records: \
-             choose it with --snapshot {number}"
-        );
-        return Ok(DefaultState {
-            incomplete: Some(incomplete),
-            ..state(vault, selected, &whole).await
-        });
+    let mut selected = Points::find(vault.chain()).await?.continue_from(base, Until::End).await?;
+    selected.notes.push(passed_over(number, base));
+    let name = number.to_string();
+    let mut incomplete = Candidate::new(Holder::IncompleteSnapshot, &name, Position::default());
+    (incomplete.quality, incomplete.bound.revision) = (Quality::Partial, revision);
+    if base.lineage_id != entry.lineage_id {
+        incomplete.timeline = Timeline::Later;
     }
-    let mut selected = newest;
-    selected.notes.push(Note::doubt(lack));
-    Ok(state(vault, selected, &facts).await)
+    incomplete.text = format!(
+        "snapshot {number} has later writes, up to revision {revision}, but lacks records: choose \
+         it with --snapshot {number}"
+    );
+    Ok(DefaultState { incomplete: Some(incomplete), ..state(vault, selected, &whole).await })
+}
+
+/// The chosen revision from a whole snapshot, if its own lacks records and the log leads there.
+/// Otherwise a warning names the loss. `may_change`: no snapshot was named.
+///
+/// # Errors
+/// That log cannot be read.
+#[holdfast_vault::boxed]
+pub async fn prefer_whole(
+    vault: &Vault,
+    chosen: Selected,
+    may_change: bool,
+) -> Result<Selected, PointError> {
+    let entry = entry_of(vault, &chosen);
+    let facts = vault.facts(&entry).await.unwrap_or_default();
+    let revision = chosen.revision(entry.revision);
+    if may_change
+        && !is_whole(&facts)
+        && let Some((base, _)) = last_whole(vault, entry.number).await
+        && base.revision <= revision
+    {
+        let points = Points::find(vault.chain()).await?;
+        let mut whole = points.continue_from(base, Until::Revision(revision)).await?;
+        if whole.revision(base.revision) == revision {
+            whole.notes.push(passed_over(entry.number, base));
+            return Ok(whole);
+        }
+    }
+    Ok(with_loss_named(vault, chosen, &facts))
+}
+
+fn is_whole(facts: &Facts) -> bool {
+    facts.missing_revisions == 0 && facts.whole_snapshot == 0
+}
+
+/// The last whole snapshot before this one. The loss may have begun a timeline.
+async fn last_whole(vault: &Vault, before: u64) -> Option<(&CatalogueEntry, Facts)> {
+    let earlier = vault.chain().catalogue().entries().rev().filter(|entry| entry.number < before);
+    for entry in Vec::from_iter(earlier) {
+        if let Some(facts) = vault.facts(entry).await.ok().filter(is_whole) {
+            return Some((entry, facts));
+        }
+    }
+    None
+}
+
+fn passed_over(number: u64, whole: &CatalogueEntry) -> Note {
+    Note::warning(format!(
+        "snapshot {number} lacks records, because its member had lost them, so snapshot {} counts",
+        whole.number
+    ))
+}
+
+/// An earlier loss is named only as long as the vault has the snapshot from before it.
+fn with_loss_named(vault: &Vault, mut selected: Selected, facts: &Facts) -> Selected {
+    let lack =
+        format!("snapshot {} lacks records, because its member had lost them", selected.number);
+    selected.notes.extend(match vault.chain().catalogue().get(facts.whole_snapshot) {
+        Some(CatalogueEntry { number, revision, .. }) => Some(Note::doubt(format!(
+            "{lack}; --snapshot {number} gives all of revision {revision}"
+        ))),
+        None => (facts.missing_revisions > 0).then(|| Note::doubt(lack)),
+    });
+    selected
 }
 
 /// A selected state, whose snapshot has these facts.
@@ -75,7 +134,8 @@ pub(crate) async fn state(vault: &Vault, selected: Selected, facts: &Facts) -> D
         let served = point::high_water(vault.chain(), &selected).await.revision;
         (candidate.quality, candidate.bound.revision) =
             (Quality::Partial, served.max(position.revision));
-        candidate.text = format!("the vault may lack writes ({doubt}): see `holdfast vault check`");
+        let advice = if selected.loss.is_some() { "; see `holdfast vault check`" } else { "" };
+        candidate.text = format!("the vault may lack writes: {doubt}{advice}");
     }
     let logged_ms = selected.log.as_ref().map_or(0, |log| log.time_ms.max(log.complete_ms));
     let time_ms = logged_ms.max(entry.moment_ms());

@@ -249,9 +249,13 @@ impl<'a> Points<'a> {
         Ok(selected)
     }
 
-    /// The last state that a snapshot and the log after it give.
-    pub(super) async fn last_after(&self, base: &CatalogueEntry) -> Result<Selected, PointError> {
-        self.with_earlier(base, self.tail(base, Until::End).await?)
+    /// The state that this snapshot and the log after it give.
+    pub(super) async fn continue_from(
+        &self,
+        base: &CatalogueEntry,
+        until: Until,
+    ) -> Result<Selected, PointError> {
+        self.with_earlier(base, self.tail(base, until).await?)
     }
 
     /// Whether `selected` is the newest state, and nothing hides a newer one.

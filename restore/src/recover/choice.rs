@@ -5,10 +5,11 @@ use holdfast_policies::choice::{self, Candidate, Holder, Timeline};
 
 use super::RecoverError;
 use super::decide::{self, Decision, Refusal, Seen, THIS_NODE, Way};
-use super::local::Look;
+use super::local::{Look, users_in};
 use super::probe::raft_position;
 use super::stopped::StoppedMember;
 use super::survey::Survey;
+use crate::read::fetch::small_buckets;
 
 impl Survey {
     /// Adds what other stores hold beyond the vault.
@@ -29,7 +30,10 @@ impl Survey {
     /// Takes over what was found of this node's member, and asks the running members that have no
     /// quorum how far they have come.
     pub(super) async fn note_members(&mut self, look: Look) {
-        let Look { seen, damage, mut candidate, cluster_id } = look;
+        let Look { seen, damage, mut candidate, cluster_id, users } = self.with_files(look).await;
+        if let Some((own, users)) = candidate.as_mut().zip(users) {
+            self.compare_users(own, users).await;
+        }
         let is_former =
             |id: u64| id != self.situation.cluster_id && self.situation.former_ids.contains(&id);
         if let Some(candidate) = &mut candidate
@@ -51,6 +55,40 @@ impl Survey {
             futures::future::join_all(asked).await.into_iter().flatten().collect();
         (self.details.own, self.details.is_damaged) = (candidate, damage.is_some());
         (self.situation.local, self.damage) = (seen, damage);
+    }
+
+    /// A member that runs without a quorum tells neither its users nor its unconfirmed entries, but
+    /// a copy of its files does.
+    async fn with_files(&self, look: Look) -> Look {
+        if look.candidate.is_some()
+            || !matches!(look.seen, Seen::Holding(_))
+            || self.request.has_moment
+        {
+            return look;
+        }
+        match self.look_in(&self.dirs(), &self.contents).await {
+            Ok(files) if files.damage.is_none() => Look { seen: look.seen, ..files },
+            _ => look,
+        }
+    }
+
+    /// A restore by etcdutl keeps the cluster's id and counts its entries anew. So a member that
+    /// has the vault's users, or later ones, is not behind the vault, whatever its index says.
+    async fn compare_users(&self, own: &mut Candidate, users: (u64, bool)) {
+        let Ok(small) = small_buckets(&self.state.reader).await else { return };
+        let (stored, index) = (users_in(&small), self.state.reader.entry().raft_index);
+        if users < stored {
+            return;
+        }
+        let index = index + u64::from(users > stored);
+        // The index before unconfirmed entries stays, because it tells whether they were replaced.
+        let end = own.unconfirmed.as_mut().unwrap_or(&mut own.position);
+        end.raft_index = end.raft_index.max(index);
+        if users > stored {
+            own.bound.raft_index = own.bound.raft_index.max(index);
+        } else if own.unconfirmed.is_none() {
+            own.bound.raft_index = 0;
+        }
     }
 
     /// Whether a new cluster gets this member's unconfirmed entries.

@@ -65,6 +65,8 @@ impl Survey {
     /// etcd may have started once more since the plan. Returns the revision.
     pub(super) fn check_as_planned(&self, report: &Report) -> Result<i64, RecoverError> {
         let planned = self.situation.local.data().map_or(1, |data| data.revision);
+        let stored = if self.request.keeps_survivor { 0 } else { self.contents.revision };
+        let planned = planned.max(stored);
         if report.revision >= planned
             && (report.damage.is_empty() || report.is_consistent() || self.request.keeps_survivor)
         {

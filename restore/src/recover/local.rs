@@ -11,6 +11,7 @@ use std::sync::{Arc, PoisonError};
 use holdfast_api::etcdserverpb::Member;
 use holdfast_bolt::{FileDisk, MapError};
 use holdfast_core::bootstrap::{MemberDirs, SurveyError};
+use holdfast_core::buckets::{AUTH, SmallBuckets};
 use holdfast_core::database::{DatabaseFacts, KeyFacts};
 use holdfast_core::datadir;
 use holdfast_core::disk::FileSystem;
@@ -39,12 +40,20 @@ pub(super) struct Look {
     pub(super) candidate: Option<Candidate>,
     /// The cluster that its WAL names.
     pub(super) cluster_id: Option<u64>,
+    /// How far its users have come, if its state is a true one.
+    pub(super) users: Option<(u64, bool)>,
 }
 
 impl Look {
     pub(super) fn of(seen: Seen) -> Look {
-        Look { seen, damage: None, candidate: None, cluster_id: None }
+        Look { seen, damage: None, candidate: None, cluster_id: None, users: None }
     }
+}
+
+/// The revision of the users, and whether authentication is on. The pair grows with each change.
+pub(super) fn users_in(small: &SmallBuckets) -> (u64, bool) {
+    let revision = small.get(AUTH, b"authRevision").and_then(|bytes| bytes.try_into().ok());
+    (revision.map_or(1, u64::from_be_bytes), small.get(AUTH, b"authEnabled") == Some(&[1]))
 }
 
 /// A private copy of a member.
@@ -205,7 +214,8 @@ impl Survey {
         };
         member.unlock();
         let cluster_id = member.report().ids.map(|ids| ids.cluster_id);
-        Ok(Look { seen, damage, candidate: Some(member.candidate(THIS_NODE)), cluster_id })
+        let users = member.report().is_consistent().then(|| users_in(&member.confirmed.small));
+        Ok(Look { seen, damage, candidate: Some(member.candidate(THIS_NODE)), cluster_id, users })
     }
 
     /// What a recovery may use of a damaged member.
