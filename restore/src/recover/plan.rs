@@ -140,9 +140,8 @@ impl Survey {
             true => file::high_water(&self.state.reader.facts(), Some(&self.situation)),
             false => point::high_water(vault.chain(), &self.selected).await,
         };
-        if let Some(damage) = &self.damage {
-            high_water.revision = high_water.revision.max(damage.highest);
-        }
+        let held = self.damage.as_ref().map_or(0, |damage| damage.highest);
+        high_water.revision = high_water.revision.max(held);
         let restore = self.restore_plan(vault, high_water, way)?;
         let node = &self.node.prepared;
         let binary = self.agent.as_ref().and_then(|agent| agent.binary.as_ref());
