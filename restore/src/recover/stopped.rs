@@ -159,7 +159,7 @@ impl StoppedMember {
         candidate
     }
 
-    /// In how many records it differs from the vault's state. `state`: the one that it was read with.
+    /// In how many records it differs from `state`, which must be the one that it was read with.
     #[doc(hidden)]
     pub async fn differences(&self, state: &StateReader) -> Result<usize, RecoverError> {
         match self.differences {

@@ -135,8 +135,9 @@ proptest! {
             Err(error) => prop_assert!(!possible, "{}", error),
         }
         let newest = all.iter().map(|one| one.number).max();
-        for now_ms in [0, NOW, i64::MAX] {
-            prop_assert_eq!(select(&all, Selector::Latest, now_ms).ok().map(|one| one.number), newest);
+        for clock_ms in [0, NOW, i64::MAX] {
+            let selected = select(&all, Selector::Latest, clock_ms).ok();
+            prop_assert_eq!(selected.map(|one| one.number), newest);
         }
     }
 }
