@@ -103,7 +103,8 @@ class Acts:
             # etcd skips requests until its log has caught up with the database.
             at = self.served() if serves and int(self.etcd.call("maintenance/status")["raftIndex"]) >= applied else None
             if at is None:
-                if not self.faults:
+                # etcd 3.7 refuses a database that was copied before the WAL's newest snapshot record.
+                if not self.faults and (start.startswith("restore") or self.told[-1] != "copy-db-first"):
                     raise Disturbed(f"etcd does not come back after {start}")
                 return self.give_up(was_cluster)
             self.told.append(start + f" without {len(self.requests) - at} requests" * (at < len(self.requests)))
