@@ -132,7 +132,7 @@ fn as_json(vault: &Vault, found: &Found) -> Value {
             "uploaded_bytes": entry.uploaded_bytes,
             "raft_index": entry.raft_index,
             "contested": entry.contested,
-            "source_version": entry.source_version,
+            "source_version": entry.etcd_version(),
             "pinned": pin.map(|pin| pin.reason.as_str()),
             "condition": found.condition(entry.number),
             "damage": found.broken.get(&entry.number),
@@ -169,7 +169,7 @@ fn print(vault: &Vault, found: &Found) {
                 true => found.condition(entry.number).replace('_', " ").to_uppercase(),
                 false => proven(entry),
             },
-            entry.source_version.clone(),
+            entry.etcd_version().to_owned(),
             remark,
         ]);
     }

@@ -27,6 +27,7 @@ mod open;
 mod pack;
 mod padding;
 mod record;
+pub(crate) mod remarks;
 
 pub(crate) mod seal;
 mod segment;

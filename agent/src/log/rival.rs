@@ -127,7 +127,7 @@ pub(crate) async fn evidence_against_successor(
     let begun = current_epoch(vault)
         .filter(|now| now.lineage_id == watched.lineage_id && now.epoch > watched.epoch);
     Ok(stored.or(begun.map(|epoch| {
-        let (host, time) = (epoch.host.escape_debug(), text::time(epoch.begun_ms));
+        let (host, time) = (epoch.host_name().escape_debug(), text::time(epoch.begun_ms));
         format!("the agent on {host} took the revision log over at {time}")
     })))
 }
@@ -185,7 +185,7 @@ async fn watch(
         seconds = watch.as_secs(),
         "Watching whether another cluster still writes the revision log."
     );
-    let (end, host) = (Instant::now() + watch, epoch.host.escape_debug());
+    let (end, host) = (Instant::now() + watch, epoch.host_name().escape_debug());
     while Instant::now() < end {
         match vault.access().read_log(epoch.epoch, number + 1).await {
             Ok(next) if is_sign_of_life(&next.message, last_ms, now_ms) => {

@@ -98,7 +98,9 @@ impl LogSpool {
                 .iter()
                 .find_map(|place| Header::parse(&self.read(*place)?, name).ok()?.data_seed);
             // Objects without records name no seed.
-            if seed.map_or(listed.host != host, |seed| seed.to_bytes() != listed.data_seed_id) {
+            if seed
+                .map_or(listed.host_name() != host, |seed| seed.to_bytes() != listed.data_seed_id)
+            {
                 tracing::warn!(
                     epoch,
                     "Dropping spooled objects of an epoch that the vault has lost."

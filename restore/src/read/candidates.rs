@@ -34,7 +34,7 @@ pub async fn default_state(vault: &Vault, newest: Selected) -> Result<DefaultSta
     let entry = entry_of(vault, &newest);
     // A body that cannot be read fails the restore itself, with the cause.
     let facts = vault.facts(&entry).await.unwrap_or_default();
-    let whole = match facts.missing_revisions {
+    let whole = match facts.missing_revisions() {
         0 => None,
         _ => last_whole(vault, entry.number).await,
     };
@@ -87,7 +87,7 @@ pub async fn prefer_whole(
 }
 
 fn is_whole(facts: &Facts) -> bool {
-    facts.missing_revisions == 0 && facts.whole_snapshot == 0
+    facts.missing_revisions() == 0 && facts.whole_snapshot() == 0
 }
 
 /// The last whole snapshot before this one. The loss may have begun a timeline.
@@ -112,11 +112,11 @@ fn passed_over(number: u64, whole: &CatalogueEntry) -> Note {
 fn with_loss_named(vault: &Vault, mut selected: Selected, facts: &Facts) -> Selected {
     let lack =
         format!("snapshot {} lacks records, because its member had lost them", selected.number);
-    selected.notes.extend(match vault.chain().catalogue().get(facts.whole_snapshot) {
+    selected.notes.extend(match vault.chain().catalogue().get(facts.whole_snapshot()) {
         Some(CatalogueEntry { number, revision, .. }) => Some(Note::doubt(format!(
             "{lack}; --snapshot {number} gives all of revision {revision}"
         ))),
-        None => (facts.missing_revisions > 0).then(|| Note::doubt(lack)),
+        None => (facts.missing_revisions() > 0).then(|| Note::doubt(lack)),
     });
     selected
 }

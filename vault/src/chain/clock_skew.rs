@@ -4,52 +4,29 @@
 use super::access::Access;
 use super::load::read;
 use super::{Chain, ChainError};
-use crate::proto::{CatalogueEntry, Commit, LogEpoch, Seed};
-use holdfast_policies::clocks::{Agreement, Clocks, STOP_MS, Skew};
-
-fn large_skew(ahead_ms: Option<i64>) -> Option<Skew> {
-    match (Clocks { own_ms: ahead_ms?, store_ms: Some(0) }).agreement() {
-        Agreement::Stop(skew) => Some(skew),
-        Agreement::Agree | Agreement::Warn(_) => None,
-    }
-}
-
-impl CatalogueEntry {
-    /// How far the writer's clock was from the store's, if that is recorded and over ten minutes.
-    #[doc(hidden)]
-    pub fn clock_skew(&self) -> Option<Skew> {
-        large_skew(self.clock_ahead_ms)
-    }
-}
-
-impl LogEpoch {
-    /// How far the writer's clock was from the store's, if that is recorded and over ten minutes.
-    #[doc(hidden)]
-    pub fn clock_skew(&self) -> Option<Skew> {
-        large_skew(self.clock_ahead_ms)
-    }
-}
+use crate::proto::{CatalogueEntry, Commit, Seed};
+use holdfast_policies::clocks::{Clocks, STOP_MS, Skew};
 
 impl Access {
-    /// This machine's clock minus the store's, by the wrap of a seed that was just stored.
-    pub(crate) async fn clock_ahead_ms(&self, seed: &Seed) -> Option<i64> {
+    /// This machine's clock and the store's, by the wrap of a seed that was just stored.
+    pub(crate) async fn clocks_by_wrap(&self, seed: &Seed) -> Option<Clocks> {
         let [name, _] = self.wrap_names(seed, seed.wraps.first()?);
         let stored = self.store().head(&name).await.ok()?;
-        Some(self.clock().now_ms().saturating_sub(stored.modified_ms))
+        Some(Clocks { own_ms: self.clock().now_ms(), store_ms: Some(stored.modified_ms) })
     }
 }
 
 impl Chain {
-    /// Like [`CatalogueEntry::clock_skew`]. An earlier version records no skew, and drops those of
-    /// the catalogue when it commits. The snapshot's commit then shows a clock that was behind.
+    /// Like [`CatalogueEntry::clock_skew`]. An earlier version records no skew, but the snapshot's
+    /// commit shows a clock that was behind.
     ///
     /// # Errors
     /// The store fails.
     #[doc(hidden)]
     #[crate::boxed]
     pub async fn clock_skew(&self, snapshot: &CatalogueEntry) -> Result<Option<Skew>, ChainError> {
-        if snapshot.clock_ahead_ms.is_some() {
-            return Ok(snapshot.clock_skew());
+        if let Some(skew) = snapshot.clock_skew() {
+            return Ok(Some(skew));
         }
         let Some(commit) = self.kept_commit(snapshot.number).await? else { return Ok(None) };
         let lag_ms = |time_ms: i64| commit.store_time_ms.saturating_sub(time_ms);

@@ -95,7 +95,7 @@ async fn changed(
         auth,
         (now != before || status.cluster_id != facts.etcd_cluster_id, "the members have changed"),
         (status.version != facts.server_version, "etcd's version has changed"),
-        (!status.errors.is_empty() || !facts.alarms.is_empty(), "there is or was an alarm"),
+        (!status.errors.is_empty() || facts.plain_alarms().count() > 0, "there is or was an alarm"),
     ];
     Ok(changes.into_iter().find_map(|(changed, what)| changed.then_some(what)))
 }

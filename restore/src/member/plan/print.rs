@@ -56,7 +56,7 @@ pub(super) fn rewritten(bump: &BumpDecision) -> Vec<String> {
 
 pub(super) fn dropped(facts: &Facts) -> Vec<String> {
     let mut dropped: Vec<String> =
-        facts.alarms.iter().map(|alarm| format!("alarm {alarm}")).collect();
+        facts.plain_alarms().map(|alarm| format!("alarm {alarm}")).collect();
     let names: Vec<String> = facts
         .members
         .iter()

@@ -8,6 +8,7 @@ use crate::chain::access::{Access, AccessError, sha256};
 use crate::chain::writer::WriterKeys;
 use crate::chain::{Chain, ChainError, Draft};
 use crate::data::vault::Vault;
+use crate::format::remarks::with_skew;
 use crate::format::{BLOCK_OBJECTS, ChangedKeys, LogRecords, NewObject, ObjectContext, seal_log};
 use crate::proto::action::Kind;
 use crate::proto::{CatalogueEntry, FailedAudit, HighWater, LogEpoch, LogObject, LogPosition};
@@ -65,7 +66,8 @@ impl Vault {
         self.prepare_to_write().await?;
         let (round, access) = (self.round(), self.access().clone());
         let keys = WriterKeys::create(&access).await?;
-        let clock_ahead_ms = access.clock_ahead_ms(keys.seed()).await;
+        let clocks = access.clocks_by_wrap(keys.seed()).await;
+        let host = clocks.map_or_else(|| new.host.clone(), |clocks| with_skew(&new.host, clocks));
         // A store that was rolled back may have objects of epochs that its chain does not know.
         let mut folders = access.epoch_folders(access.store()).await?;
         folders.retain(|epoch| u32::try_from(*epoch).is_ok());
@@ -94,9 +96,8 @@ impl Vault {
                 first_number: 1,
                 since_number: head.number + 1,
                 begun_ms: time_ms,
-                host: new.host.clone(),
+                host: host.clone(),
                 after_revision: new.after_revision,
-                clock_ahead_ms,
             });
             Ok(Some(Draft {
                 new_epoch: Some(epoch),

@@ -194,7 +194,7 @@ async fn prepare(
         differences::check_totals(&differences.totals, &result)?;
     }
     add_counts(&mut facts, &result);
-    facts.whole_snapshot = whole_snapshot(base, &facts, options);
+    facts.set_whole_snapshot(whole_snapshot(base, &facts, options));
     let mut buckets;
     (buckets, source) = body::read_buckets(&access, keys, source, base, options).await?;
     result.findings.extend(buckets.lost.iter().copied().map(Finding::Lost));
@@ -274,16 +274,16 @@ fn refusal(
     }
 }
 
-/// See `Facts.whole_snapshot`. A compaction hides a loss but does not end it, so it lasts until
+/// See [`Facts::whole_snapshot`]. A compaction hides a loss but does not end it, so it lasts until
 /// another member or another timeline gives a snapshot.
 fn whole_snapshot(base: &base::Base, facts: &Facts, options: &SnapshotOptions) -> u64 {
     let Some((entry, before)) = base.entry().zip(base.facts()) else { return 0 };
     let is_same_source = options.new_lineage.is_none()
         && (facts.is_from_log() || facts.etcd_member_id == before.etcd_member_id);
-    match facts.missing_revisions {
-        1.. if before.missing_revisions == 0 && before.whole_snapshot == 0 => entry.number,
+    match facts.missing_revisions() {
+        1.. if before.missing_revisions() == 0 && before.whole_snapshot() == 0 => entry.number,
         0 if !is_same_source => 0,
-        _ => before.whole_snapshot,
+        _ => before.whole_snapshot(),
     }
 }
 

@@ -10,6 +10,7 @@ use crate::chain::writer::WriterKeys;
 use crate::chain::{Chain, CommitOutcome, Round};
 use crate::data::snapshot::walk::{Finding, Target, WalkResult};
 use crate::data::snapshot::{SnapshotError, base, body, rev};
+use crate::format::remarks::with_skew;
 use crate::proto::action::Kind;
 use crate::proto::segment_ref::Class;
 use crate::proto::{
@@ -109,8 +110,8 @@ pub(super) async fn commit(
     let spilled: u64 = spills.map(|object| object.size_bytes).sum();
     let uploaded_bytes = prepared.segment_bytes + spilled + body.size_bytes;
     let entry = entry(prepared, &body, lineage.lineage_id.clone());
-    let clock_ahead_ms = Some(clocks.own_ms.saturating_sub(store_ms));
-    let entry = CatalogueEntry { uploaded_bytes, clock_ahead_ms, ..entry };
+    let source_version = with_skew(&entry.source_version, clocks);
+    let entry = CatalogueEntry { uploaded_bytes, source_version, ..entry };
     let facts = &prepared.facts;
     let mut draft = Draft::of(Kind::Snapshot, 0, "");
     draft.added = prepared.added.clone();
