@@ -18,6 +18,8 @@ use std::time::Duration;
 
 /// The most commits of a fallback chain that are listed.
 const MAX_COMMITS: usize = 100_000;
+/// How many fallback chains are read at the same time.
+const CHAINS_AT_ONCE: usize = 8;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -162,12 +164,9 @@ fn timeline_of(copy: &Commit, vault: &Commit) -> Timeline {
     }
 }
 
-/// The fallback chains that the vault's own snapshots have not replaced. They are no part of its
-/// chain, so only the store's clock tells which were written last.
+/// The fallback chains of the vault's cluster.
 #[holdfast_vault::boxed(?Send)]
 async fn of_fallback_chains(vault: &Vault, places: &Places<'_>) -> Vec<Candidate> {
-    let stored_ms = |entry: &CatalogueEntry| entry.moment_ms() - entry.clock_ahead_ms.unwrap_or(0);
-    let newest_ms = vault.chain().catalogue().latest().map_or(0, stored_ms);
     let chains = match reliefs(vault.store()).await {
         Ok(chains) => chains,
         Err(error) => {
@@ -175,31 +174,53 @@ async fn of_fallback_chains(vault: &Vault, places: &Places<'_>) -> Vec<Candidate
             return vec![unknown(Holder::FallbackChain, "", Quality::Unreachable, text)];
         }
     };
+    let own = chains.iter().filter(|chain| chain.stands_for == vault.access().cluster());
     let mut all = Vec::new();
-    for chain in chains.iter().filter(|chain| chain.stands_for == vault.access().cluster()) {
-        let (name, folder) = (chain.cluster.to_string(), Names::new(chain.cluster).commits());
-        let commits = vault.store().list_all(&folder, MAX_COMMITS).await;
-        // The first commit of a chain has no snapshot.
-        if commits
-            .is_ok_and(|all| all.len() < 2 || all.iter().all(|one| one.modified_ms < newest_ms))
-        {
-            continue;
-        }
-        let advice = format!("choose it with --cluster {name}");
-        all.push(match read(places.own, chain.cluster, places.timeout).await {
-            Ok((_, state)) => {
-                let (mut candidate, newer) = offered(Holder::FallbackChain, &state);
-                candidate.text = format!("a fallback chain {newer}: {advice}");
-                candidate
-            }
-            Err(_) => {
-                let text =
-                    format!("a fallback chain has later snapshots: {advice} and the recovery key");
-                unknown(Holder::FallbackChain, &name, Quality::Unreadable, text)
-            }
-        });
+    for some in own.collect::<Vec<_>>().chunks(CHAINS_AT_ONCE) {
+        let reading = some.iter().map(|chain| of_fallback_chain(vault, places, chain.cluster));
+        all.extend(join_all(reading).await.into_iter().flatten());
     }
     all
+}
+
+/// A fallback chain is no part of the vault's chain, so its revision is all that orders it. Where
+/// that is unknown, or may belong to an abandoned timeline, the store's clock decides between a
+/// question and a warning.
+async fn of_fallback_chain(vault: &Vault, places: &Places<'_>, id: ClusterId) -> Option<Candidate> {
+    let stored_ms = |entry: &CatalogueEntry| {
+        entry.moment_ms().saturating_sub(entry.clock_skew().map_or(0, |skew| skew.ahead_ms))
+    };
+    let newest = vault.chain().catalogue().latest();
+    let newest_ms = newest.map_or(0, stored_ms);
+    let seems_older = match vault.store().list_all(&Names::new(id).commits(), MAX_COMMITS).await {
+        // The first commit of a chain has no snapshot.
+        Ok(commits) if commits.len() < 2 => return None,
+        Ok(commits) => commits.iter().all(|commit| commit.modified_ms < newest_ms),
+        Err(_) => false,
+    };
+    let advice = format!("choose it with --cluster {id}");
+    let Ok((_, state)) = read(places.own, id, places.timeout).await else {
+        let (quality, finding) = if seems_older {
+            (Quality::Unreachable, "cannot be read, and seems older by the store's clock")
+        } else {
+            (Quality::Unreadable, "has later snapshots")
+        };
+        let text = format!("a fallback chain {finding}: {advice} and the recovery key");
+        return Some(unknown(Holder::FallbackChain, &id.to_string(), quality, text));
+    };
+    let (mut candidate, newer) = offered(Holder::FallbackChain, &state);
+    let revision = candidate.position.revision;
+    let has_forked = vault.head().lineage.iter().any(|lineage| !lineage.parent_id.is_empty());
+    if seems_older && has_forked {
+        let text = format!(
+            "a fallback chain has revision {revision}, but seems to belong to an abandoned \
+             timeline: {advice}"
+        );
+        return (revision > newest.map_or(0, |entry| entry.revision))
+            .then(|| unknown(Holder::FallbackChain, &id.to_string(), Quality::Unreachable, text));
+    }
+    candidate.text = format!("a fallback chain {newer}: {advice}");
+    Some(candidate)
 }
 
 fn unknown(holder: Holder, name: &str, quality: Quality, text: String) -> Candidate {

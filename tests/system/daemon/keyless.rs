@@ -8,6 +8,7 @@ use holdfast_tests::etcd::{Etcd, Options};
 use holdfast_tests::kms::KeyPlugin;
 use holdfast_tests::objects::{Object, object};
 use holdfast_tests::site::{Provider, Site};
+use std::time::{Duration, SystemTime};
 
 const DONE: &str = "holdfast_jobs_completed_total{job=\"round\"}";
 const AWAITING: &str = "holdfast_jobs_failed_total{job=\"round\",kind=\"keys\"}";
@@ -75,6 +76,16 @@ async fn backups_continue_without_key_service_with_a_recovery_key() {
     let list = ["snapshots", "--from", site.url(), "--recovery-key-file", &recovery_key_file];
     let output = site.succeed(&list).await;
     assert!(output.err.contains(&relief), "the relief chain is mentioned: {}", output.err);
+
+    // The vault's own state is older, whatever the store's clock says about the fallback chain.
+    for commit in std::fs::read_dir(site.path(&format!("vault/c/{relief}/commit/0"))).unwrap() {
+        let file = std::fs::File::open(commit.unwrap().path()).unwrap();
+        file.set_modified(SystemTime::now() - Duration::from_secs(3 * 86_400)).unwrap();
+    }
+    let exported = site.path("exported.db").display().to_string();
+    let export = [&["vault", "export", "--to", &exported], &list[1..]].concat();
+    let output = site.succeed(&export).await;
+    assert!(output.err.contains("but a fallback chain has a newer state"), "{}", output.err);
 
     // The key service returns: the missing wrapped keys are added, the alarm ends, and the service
     // alone opens the relief chain.
