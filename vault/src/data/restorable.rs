@@ -20,7 +20,6 @@ use crate::proto::{CatalogueEntry, LogEpoch};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{OptionFuture, join_all, try_join_all};
-use holdfast_policies::clocks::RESTORE_FUTURE_MS;
 use std::collections::BTreeMap;
 
 /// Which states a caller of [`Restorable::of`] needs.
@@ -125,7 +124,7 @@ impl Restorable {
     ) -> Result<Restorable, SnapshotError> {
         chain.begin_look();
         let findings = chain.read_findings().map(Ok);
-        let Some(latest) = latest(chain).filter(|_| scope == Scope::Newest) else {
+        let Some(latest) = chain.catalogue().latest().filter(|_| scope == Scope::Newest) else {
             let (log, (), ()) = futures::try_join!(log, chain.list_snapshots(), findings)?;
             return Restorable::of_all(chain, log).await;
         };
@@ -163,7 +162,7 @@ impl Restorable {
             broken.extend(condition.fault().map(|reason| (number, reason.to_owned())));
         }
         let entries: Vec<&CatalogueEntry> = chain.catalogue().entries().collect();
-        let latest = latest(chain);
+        let latest = chain.catalogue().latest();
         if let Some(latest) = latest {
             warm_up(chain, &log, latest).await;
             log.find_listed(latest).await?;
@@ -236,13 +235,8 @@ impl Restorable {
             && let Some(obstacle) = &route.obstacle
         {
             let through = route.through;
-            let skipped = chain.catalogue().latest().filter(|last| last.number > latest.number);
-            let cause = skipped.map_or(String::new(), |last| {
-                format!("; snapshot {} is dated in the future: check the clocks", last.number)
-            });
-            self.problem = Some(format!(
-                "the revision log leads only to revision {through}: {obstacle}{cause}"
-            ));
+            self.problem =
+                Some(format!("the revision log leads only to revision {through}: {obstacle}"));
         }
         self.newest = newest;
         Ok(())
@@ -315,12 +309,6 @@ impl Restorable {
         }
         intervals
     }
-}
-
-/// The newest snapshot that is not from the future.
-pub(crate) fn latest(chain: &Chain) -> Option<&CatalogueEntry> {
-    let horizon_ms = chain.access().clock().now_ms().saturating_add(RESTORE_FUTURE_MS);
-    chain.catalogue().entries().rfind(|entry| entry.moment_ms() <= horizon_ms)
 }
 
 /// The span of a snapshot; `None`: something is wrong with it, or cannot be read.

@@ -56,8 +56,7 @@ impl Log {
     /// Like [`Log::list_ends`], without the old epochs that are packed and end before the newest
     /// snapshot. A long window has many of them.
     pub async fn list_ends_for_newest(chain: &Chain) -> Result<Log, ChainError> {
-        let Some(base) = crate::data::restorable::latest(chain).filter(|_| chain.head().packs_log)
-        else {
+        let Some(base) = chain.catalogue().latest().filter(|_| chain.head().packs_log) else {
             return Log::list_ends(chain).await;
         };
         let packs = chain.packs();
