@@ -48,7 +48,7 @@ stage_lint() {
 }
 stage_upstream() { tests/run.sh upstream; }
 stage_lifecycle() { "$programs/lifecycle" --holdfast "$HOLDFAST_BIN" --seed 1 --seconds 120; }
-stage_salvage() { tests/salvage.py --versions 3.6 --periods 2 --cuts 6 && tests/salvage.py --versions 3.6 --history 0 3 5 27 44 56 62 95; }
+stage_salvage() { tests/salvage.py --versions 3.6 --periods 2 --cuts 6 && tests/salvage.py --versions 3.6 --history 0 3 5 27 44 56 62 95 346; }
 stage_appliance() { tests/appliance.py --turn "$((seed / ${#slow[@]}))"; }
 stage_monitoring() { tests/monitoring.sh; }
 stage_packages() { tests/installing.sh package image chart; }

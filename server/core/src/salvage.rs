@@ -187,6 +187,19 @@ struct Remains {
     is_tail_disputed: Cell<bool>,
 }
 
+impl Remains {
+    /// How many revisions the entries after an index can have made that the database has applied
+    /// after the WAL's end. If it has lost its last leaf, nothing else shows them.
+    fn unlogged_writes_after(&self, index: u64) -> i64 {
+        let Remains { database, log, .. } = self;
+        if database.is_tree_sound || database.has_last_leaf {
+            return 0;
+        }
+        let entries = database.applied_index.saturating_sub(index.max(log.last_entry.1));
+        i64::try_from(entries).unwrap_or(i64::MAX)
+    }
+}
+
 /// Works out the newest state that the input shows.
 ///
 /// # Errors

@@ -182,6 +182,22 @@ fn no_member_holds_more_than_its_upper_bound() {
 }
 
 #[test]
+fn the_upper_bound_holds_if_the_wal_and_the_newest_records_are_lost() {
+    for_each_case(|case| {
+        let (mut file, member) = (case.last.file.clone(), case.member);
+        let newest = [&case.last.revision.to_be_bytes()[..], b"_"].concat();
+        let has = |page: &[u8], part: &[u8]| page.windows(part.len()).any(|bytes| bytes == part);
+        let pages = file.chunks_mut(PAGE).filter(|page| !has(page, b"consistent_index"));
+        pages.filter(|page| has(page, &newest)).for_each(|page| page.fill(0));
+        let backup = &member.commits[case.random.below(member.commits.len())];
+        [None, Some(backup)].into_iter().try_for_each(|backup| {
+            let salvaged = salvage(file.clone(), Vec::new(), backup);
+            expect(salvaged.report.highest_revision >= case.last.revision, "too low", &salvaged)
+        })
+    });
+}
+
+#[test]
 fn the_zeros_after_the_last_entry_do_not_make_a_segment_full() {
     let member = Member::run(1);
     let (commit, size) = (&member.commits[50], usize::try_from(SEGMENT_BYTES).unwrap());

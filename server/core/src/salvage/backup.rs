@@ -109,7 +109,8 @@ impl Snapshot {
             (true, None) => logged.unwrap_or(0).max(self.checkpoint.index),
             (false, _) => logged.unwrap_or(0),
         };
-        self.revision.saturating_add(log.writes_after(explained))
+        let logged = self.revision.saturating_add(log.writes_after(explained));
+        logged.saturating_add(remains.unlogged_writes_after(explained))
     }
 
     fn lists_member(&self, log: &Log) -> bool {

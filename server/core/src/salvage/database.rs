@@ -11,7 +11,7 @@ use super::files::{Files, Link, Located, Place, split_after};
 use super::log::Log;
 use super::report::add_line;
 use super::scan::{Content, Node, Scan};
-use super::tree::Tree;
+use super::tree::{Hole, Tree};
 use super::{Doubt, SalvageError, Source, ValueCheck};
 use crate::buckets::LEASE;
 use crate::revision::Revision;
@@ -38,6 +38,8 @@ pub(super) struct Database {
     pub(super) root: Option<Root>,
     /// Whether no page contradicts that tree.
     pub(super) is_tree_sound: bool,
+    /// Whether that tree has its last leaf, and so shows its newest revision.
+    pub(super) has_last_leaf: bool,
     /// The last entry that a commit has contained.
     pub(super) applied_index: u64,
     /// Whether a later commit has left its root bucket, so that the tree may be that commit's.
@@ -216,6 +218,7 @@ impl Database {
         }
         self.has_lost_old_pages =
             holes.iter().any(|hole| hole.revisions.end.main <= self.compacted);
+        self.has_last_leaf = is_used && !is_fragment && !holes.iter().any(Hole::is_last);
         self.is_tree_sound &= holes.is_empty() && !is_fragment;
     }
 

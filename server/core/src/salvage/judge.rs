@@ -168,9 +168,9 @@ pub(super) fn finish(remains: &Remains, by_backup: Option<i64>, report: &mut Rep
     if let Some(end) = end.filter(|_| revision > 0) {
         report.notes.push(format!("{end}, so writes may have followed revision {revision}"));
     }
-    let by_log = by_backup.unwrap_or_else(|| match revision {
-        0 => 1 + log.writes_after(0),
-        _ => report.highest_revision,
+    let by_log = by_backup.unwrap_or_else(|| {
+        let logged = if revision == 0 { 1 + log.writes_after(0) } else { report.highest_revision };
+        logged.saturating_add(remains.unlogged_writes_after(0))
     });
     let in_pages = database.records.last().map_or(0, |record| record.main);
     let lacks_file = end == Some(UnprovenEnd::Closed) && database.applied_index <= log.last_entry.1;

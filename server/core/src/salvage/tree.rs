@@ -35,6 +35,13 @@ pub(super) struct Hole {
     pub(super) page: u64,
 }
 
+impl Hole {
+    /// Whether no record follows it, so that nothing tells where it ends.
+    pub(super) fn is_last(&self) -> bool {
+        self.revisions.end == END
+    }
+}
+
 /// A version of a node on the path to the compaction revision. The greatest is taken.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Version {
