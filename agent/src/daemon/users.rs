@@ -52,7 +52,7 @@ pub(super) async fn watch(context: &Context, link: &LogLink) {
                 continue;
             }
         };
-        if stored(context).await.is_ok_and(|stored| stored == present) {
+        if are_stored(context, present).await.unwrap_or(false) {
             known = present;
         } else if limit.take() {
             tracing::info!("Users or roles have changed; taking a snapshot.");
@@ -70,13 +70,13 @@ async fn ask(context: &Context, kept: &mut Option<Client>) -> Result<Users, Box<
     Ok(users)
 }
 
-/// Those of the newest snapshot.
+/// Whether the newest snapshot has them.
 #[holdfast_vault::boxed(?Send)]
-async fn stored(context: &Context) -> Result<Users, Box<dyn Error>> {
+async fn are_stored(context: &Context, users: Users) -> Result<bool, Box<dyn Error>> {
     let mut vault = context.open_vault().await?;
     let newest = vault.chain().catalogue().latest().map_or(0, |newest| newest.number);
     let reader = vault.reader(newest).await?;
-    Ok(Users::stored(&reader.facts(), &small_buckets(&reader).await?))
+    Ok(users.are_in(&reader.facts(), &small_buckets(&reader).await?))
 }
 
 #[cfg(test)]

@@ -19,16 +19,19 @@ pub(crate) enum Users {
     Revision(bool, u64),
     /// etcd 3.4 tells no such number. This digest of names and grants misses a new password.
     Digest(u64),
+    /// etcd 3.4 has no users and no roles. It may have had some.
+    Empty,
 }
 
 impl Users {
     /// Those of a cluster that has never had any.
     pub(crate) const NONE: Users = Users::Revision(false, 1);
 
-    /// Those of a snapshot.
-    pub(crate) fn stored(facts: &Facts, small: &SmallBuckets) -> Users {
+    /// Whether a snapshot is known to have them.
+    pub(crate) fn are_in(self, facts: &Facts, small: &SmallBuckets) -> bool {
         let revision = small.get(AUTH, b"authRevision").and_then(|bytes| bytes.try_into().ok());
-        Users::Revision(facts.auth_enabled, revision.map_or(1, u64::from_be_bytes))
+        let stored = Users::Revision(facts.auth_enabled, revision.map_or(1, u64::from_be_bytes));
+        self == stored || self == Users::Empty && facts.user_count == 0 && facts.role_count == 0
     }
 
     /// Those of a running cluster.
@@ -46,7 +49,7 @@ async fn digest(member: &Member) -> Result<Users, ClientError> {
     let users = member.check("UserList", auth.user_list(AuthUserListRequest {}).await)?.users;
     let roles = member.check("RoleList", auth.role_list(AuthRoleListRequest {}).await)?.roles;
     if users.is_empty() && roles.is_empty() {
-        return Ok(Users::NONE);
+        return Ok(Users::Empty);
     }
     (&users, &roles).hash(&mut hasher);
     for name in users.into_iter().take(MAX_ASKED) {

@@ -14,10 +14,25 @@ async fn each_change_of_users_gets_a_snapshot() {
     let _agent = active(&site).await;
     for (change, has_user) in [("add former --no-password", true), ("delete former", false)] {
         etcd.ctl(&Vec::from_iter(["user"].into_iter().chain(change.split(' '))));
-        eventually(async || {
-            let plan = configured(&site, &plan(&site, "")).await.out;
-            (plan.contains("1 user") == has_user).then_some(()).ok_or(plan)
-        })
-        .await;
+        wait_for_user(&site, has_user).await;
     }
+}
+
+#[tokio::test]
+#[ignore = "needs upstream's etcd"]
+async fn the_last_user_of_etcd_3_4_is_missed_also_if_it_went_while_the_agent_was_stopped() {
+    let (etcd, site) = (Etcd::start("3.4").await, Site::on_disk().with_short_timings());
+    etcd.ctl(&["user", "add", "former", "--no-password"]);
+    prepare(&site, &etcd).await;
+    etcd.ctl(&["user", "delete", "former"]);
+    let _agent = active(&site).await;
+    wait_for_user(&site, false).await;
+}
+
+async fn wait_for_user(site: &Site, has_user: bool) {
+    eventually(async || {
+        let plan = configured(site, &plan(site, "")).await.out;
+        (plan.contains("1 user") == has_user).then_some(()).ok_or(plan)
+    })
+    .await;
 }

@@ -77,7 +77,7 @@ async fn changed(
         let unknown = "etcd 3.4 does not tell whether users or roles have changed";
         (has_accounts(member, facts).await?, unknown)
     } else {
-        (Users::ask(member).await? != Users::stored(facts, small), "users or roles have changed")
+        (!Users::ask(member).await?.are_in(facts, small), "users or roles have changed")
     };
     let listed = member
         .check("MemberList", member.cluster().member_list(MemberListRequest::default()).await)?;
