@@ -12,6 +12,7 @@ use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use holdfast_agent::Config;
 use holdfast_agent::config::machine;
+use holdfast_agent::etcd::survey::client_config;
 use holdfast_agent::log::rival::evidence_of_busy_cluster;
 use holdfast_policies::choice::Holder;
 use holdfast_policies::moment::Moment;
@@ -268,6 +269,8 @@ impl Run<'_> {
         let files_at_ms = arguments.files_at.as_ref().map(|time| time.timestamp().as_millisecond());
         let mut node = Node::read_at(&vault, &request.identity, files_at_ms).await?;
         let Chosen { selected, objections } = self.select((&vault, place.as_mut()), &node).await?;
+        let config = place.as_ref().and_then(|place| place.config.as_ref());
+        node.offer_login(config.and_then(|config| client_config(&config.etcd).ok()?.credentials));
         if let Some(moment_ms) = arguments.source.which.moment_ms(vault.chain(), &selected) {
             node.warn_of_changes(vault.chain(), moment_ms).await;
         }

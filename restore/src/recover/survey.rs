@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use holdfast_api::client::{ClientConfig, Pem, Tls};
+use holdfast_api::client::{ClientConfig, Credentials, Pem, Tls};
 use holdfast_api::etcdserverpb::Member;
 use holdfast_core::bootstrap::MemberDirs;
 use holdfast_vault::Vault;
@@ -81,6 +81,8 @@ pub struct Node {
     pub(super) all: Vec<NodeFiles>,
     /// The journal of a run that was interrupted.
     pub(super) unfinished: Option<Journal>,
+    /// The user for etcd, unless the node's files name one.
+    credentials: Option<Credentials>,
 }
 
 /// All that was seen.
@@ -167,7 +169,13 @@ impl Node {
         earlier::keep_membership(&mut prepared)?;
         prepared.origin = Origin::of(vault.chain());
         prepared.warnings.extend(warnings);
-        Ok(Node { prepared, all: current, unfinished })
+        Ok(Node { prepared, all: current, unfinished, credentials: None })
+    }
+
+    /// Gives it the user of a configuration that is not among its files.
+    #[doc(hidden)]
+    pub fn offer_login(&mut self, credentials: Option<Credentials>) {
+        self.credentials = credentials;
     }
 
     /// The path and the content of its agent's configuration.
@@ -303,7 +311,7 @@ impl Node {
             Some((user, password)) => {
                 login.with_credentials(&user, password.trim_end_matches(['\r', '\n']))
             }
-            None => login,
+            None => ClientConfig { credentials: self.credentials.clone(), ..login },
         }
     }
 }
