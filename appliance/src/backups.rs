@@ -12,7 +12,7 @@ use holdfast_agent::stop::Stop;
 use holdfast_agent::vaults::candidates::{Places, collect};
 use holdfast_agent::vaults::{self, OpenError, VaultPlace, verify::verify};
 use holdfast_policies::choice::Holder;
-use holdfast_restore::candidates::default_state;
+use holdfast_restore::candidates::{DefaultState, find_default_state};
 use holdfast_restore::select::{Selected, Selector};
 use holdfast_restore::state::StateReader;
 use holdfast_restore::{point, text};
@@ -31,7 +31,7 @@ const REPLICA_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Backups {
     pub(crate) vault: Vault,
     /// Its default state, or why there is none.
-    newest: Result<Selected, String>,
+    newest: Result<DefaultState, String>,
 }
 
 /// Opens the vault as the agent does, so a store that was rolled back is refused.
@@ -82,8 +82,7 @@ impl Backups {
     }
 
     pub(crate) async fn of(vault: Vault) -> Backups {
-        let find = async { default_state(&vault, point::select(vault.chain(), None).await?).await };
-        let newest = find.await.map(|state| state.selected).map_err(|error| error.to_string());
+        let newest = find_default_state(&vault).await.map_err(|error| error.to_string());
         Backups { vault, newest }
     }
 
@@ -103,12 +102,13 @@ impl Backups {
     /// Its lineage and its newest revision.
     pub(crate) fn position(&self) -> (String, i64) {
         let lineage = self.vault.head().lineage.clone().unwrap_or_default().lineage_id;
-        (hex(&lineage), self.newest.as_ref().map_or(0, |newest| self.point(newest).0))
+        (hex(&lineage), self.newest.as_ref().map_or(0, |newest| self.point(&newest.selected).0))
     }
 
     pub(crate) fn raft_index(&self) -> u64 {
         let (catalogue, newest) = (self.vault.chain().catalogue(), self.newest.as_ref());
-        let entry = newest.map_or(catalogue.latest(), |newest| catalogue.get(newest.number));
+        let entry =
+            newest.map_or(catalogue.latest(), |newest| catalogue.get(newest.selected.number));
         entry.map_or(0, |entry| entry.raft_index)
     }
 
@@ -144,16 +144,16 @@ impl Backups {
         settings: &Settings,
         state: VaultState,
     ) -> anyhow::Result<VaultState> {
-        if self.newest.is_err() {
+        let Ok(newest) = &self.newest else {
             return Ok(VaultState { doubt: used_replica(settings).await?, ..state });
-        }
+        };
         let (config, vault) = (&settings.agent, &self.vault);
         let own = VaultPlace::configured(&config.vault, &settings.connect_kms)?;
         let replicas = own.replicas(&config.vault)?;
         let places = Places::new(&own, &replicas, REPLICA_TIMEOUT);
         let spooled = last_spooled_revision(&config.state_directory, vault);
         let collected =
-            collect(vault, &places, point::select(vault.chain(), None), spooled).await?;
+            collect(vault, &places, async { anyhow::Ok(newest.clone()) }, spooled).await?;
         if collected.objections().iter().any(|objection| objection.holder == Holder::Spool) {
             upload_spool(&config.state_directory, vault).await?;
             bail!("it has just got the end of the log from this member's spool");
@@ -175,7 +175,7 @@ impl Backups {
         let selected = match source {
             Source::Revision(revision) => select(Selector::Revision(revision)).await?,
             Source::Time(time_ms) => select(Selector::Time(time_ms)).await?,
-            _ => self.newest.clone().map_err(|reason| anyhow!(reason))?,
+            _ => self.newest.clone().map_err(|reason| anyhow!(reason))?.selected,
         };
         let state = StateReader::open(&mut self.vault, &selected).await?;
         Ok((selected, state))

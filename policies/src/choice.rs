@@ -5,13 +5,13 @@
 
 use std::cmp::Reverse;
 
-/// A timeline beside the one of the vault's newest state.
+/// How a timeline is related to that of the vault's newest state.
 #[non_exhaustive]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timeline {
     /// A restore has given it up.
     Abandoned,
-    /// The same.
+    /// That of the vault's newest state.
     #[default]
     Current,
     /// It follows that one, and the vault does not know it.

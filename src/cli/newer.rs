@@ -8,7 +8,7 @@ use holdfast_agent::log::last_spooled_revision;
 use holdfast_agent::vaults;
 use holdfast_agent::vaults::candidates::{Collected, Places, collect};
 use holdfast_policies::choice::{Candidate, Holder};
-use holdfast_restore::candidates::prefer_whole;
+use holdfast_restore::candidates::{default_state, find_default_state, prefer_whole};
 use holdfast_restore::note::Note;
 use holdfast_restore::point;
 use holdfast_restore::select::Selected;
@@ -39,9 +39,12 @@ impl Chosen {
         let spooled = async { OptionFuture::from(spooled).await.flatten() };
         if which.is_default() {
             let mut printed = Vec::new();
-            let newest =
-                async { selecting.await.inspect(|newest| printed.clone_from(&newest.notes)) };
-            let collected = collect(vault, &places, newest, spooled).await?;
+            let own = async {
+                let newest = selecting.await?;
+                printed.clone_from(&newest.notes);
+                anyhow::Ok(default_state(vault, newest).await?)
+            };
+            let collected = collect(vault, &places, own, spooled).await?;
             print_new_warnings(&collected.state.selected, &printed);
             return Ok(Chosen::with_others(collected.state.selected.clone(), &collected, true));
         }
@@ -54,7 +57,7 @@ impl Chosen {
         };
         let has_others = !others.is_empty() || state_directory.is_some();
         let looking = (has_others && which.may_reach_beyond())
-            .then(|| collect(vault, &places, point::select(vault.chain(), None), spooled));
+            .then(|| collect(vault, &places, find_default_state(vault), spooled));
         let (selected, collected) = tokio::join!(selecting, OptionFuture::from(looking));
         let matters = |collected: &Collected| {
             let (revision, time_ms) =

@@ -8,6 +8,7 @@ use super::store::Output;
 use super::{intervals, now_ms, replicas, runtime, terminal};
 use clap::Args;
 use futures::future::join_all;
+use holdfast_policies::clocks::RESTORE_FUTURE_MS;
 use holdfast_restore::control_plane::coverage::Coverage;
 use holdfast_restore::readiness::{Findings, Holdings, StorePoint, verdict_name};
 use holdfast_restore::{evidence, text};
@@ -318,8 +319,11 @@ fn summary(out: &mut Screen, findings: &Findings, verdict: &Verdict, age: &str) 
 
 fn recovery_points(out: &mut Screen, findings: &Findings, now: i64) {
     for (place, store) in findings.stores.iter().enumerate() {
-        let point = store.known().map(|point| {
-            format!("{} ago, revision {}", text::span((now - point.time_ms).max(0)), point.revision)
+        let point = store.known().map(|point| match now - point.time_ms {
+            age if age < -RESTORE_FUTURE_MS => {
+                format!("dated in the future, revision {}", point.revision)
+            }
+            age => format!("{} ago, revision {}", text::span(age.max(0)), point.revision),
         });
         out.field(
             if place == 0 { "Recovery point" } else { "" },

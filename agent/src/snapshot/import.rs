@@ -124,7 +124,7 @@ fn read(
         key_count: scan.liveness.alive_keys(),
         source_bytes: db.source().size_bytes(),
     };
-    // A snapshot from the future could not be selected.
+    // A date in the future would make the backup look younger than it is.
     let taken_ms = modified_ms.min(SystemClock.now_ms()).max(1);
     let facts = facts::of_database(&counted, &StreamFacts { taken_ms, ..StreamFacts::default() });
     let (sensitive_prefixes, computed) = (Vec::new(), OnceLock::new());

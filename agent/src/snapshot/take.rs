@@ -279,7 +279,7 @@ impl Round<'_> {
             source_bytes: stream.bytes,
         };
         let mut facts = facts::facts(choice, &counted, &stream);
-        facts.set_missing_revisions(scan.missing.map_or(0, |missing| missing.count));
+        facts.set_first_missing_revision(scan.missing.map(|missing| missing.first));
         let records = scan.liveness.records();
         tracing::info!(
             revision,

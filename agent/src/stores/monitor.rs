@@ -10,6 +10,7 @@ use crate::context::Context;
 use crate::log::{LogLink, Role};
 use crate::report::outage::{Outage, Part};
 use crate::vaults::{self, OpenError, VaultPlace, damage};
+use holdfast_policies::clocks::RESTORE_FUTURE_MS;
 use holdfast_restore::readiness::RECOVERY_KEY;
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::{Chain, ChainError};
@@ -190,7 +191,11 @@ impl<'a> Monitor<'a> {
         }
         // The upload knows a newer time for the vault itself.
         let is_shown = self.store_number > 0 || problem.is_some() && config.revision_log.is_some();
-        if let Some(point) = found.recovery_point().filter(|_| is_shown) {
+        // A date in the future would keep the alert on its age silent.
+        let latest_ms = now_ms.saturating_add(RESTORE_FUTURE_MS);
+        if let Some(point) = found.recovery_point().filter(|_| is_shown)
+            && point.time_ms <= latest_ms
+        {
             metrics.log.stored(vault.store().address(), point.time_ms);
         }
         if self.store_number == 0 {

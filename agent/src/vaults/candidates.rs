@@ -1,25 +1,18 @@
 //! Collects what the stores offer to [`holdfast_policies::choice`]: the vault, its replicas, its
 //! fallback chains, and the spool of this machine's agent.
 
+mod fallback;
+
 use super::VaultPlace;
 use futures::future::join_all;
 use holdfast_policies::choice::{self, Candidate, Holder, Position, Quality, Timeline};
-use holdfast_restore::candidates::{DefaultState, default_state};
-use holdfast_restore::point::{self, PointError};
-use holdfast_restore::select::Selected;
+use holdfast_restore::candidates::{DefaultState, find_default_state};
 use holdfast_restore::text;
-use holdfast_vault::chain::Names;
 use holdfast_vault::format::ClusterId;
-use holdfast_vault::proto::{CatalogueEntry, Commit};
-use holdfast_vault::relief::reliefs;
+use holdfast_vault::proto::Commit;
 use holdfast_vault::{Vault, VaultError, VaultOptions};
 use std::error::Error;
 use std::time::Duration;
-
-/// The most commits of a fallback chain that are listed.
-const MAX_COMMITS: usize = 100_000;
-/// How many fallback chains are read at the same time.
-const CHAINS_AT_ONCE: usize = 8;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -63,21 +56,20 @@ impl Collected {
     }
 }
 
-/// Looks everywhere at once. `newest` selects the vault's newest state, and `spooled` gives the
-/// last revision in the spool.
+/// Looks everywhere at once. `own` gives the vault's default state, and `spooled` the last revision
+/// in the spool.
 ///
 /// # Errors
 /// The vault's own state cannot be found.
-pub async fn collect<E: From<PointError>>(
+pub async fn collect<E>(
     vault: &Vault,
     places: &Places<'_>,
-    newest: impl Future<Output = Result<Selected, E>>,
+    own: impl Future<Output = Result<DefaultState, E>>,
     spooled: impl Future<Output = Option<i64>>,
 ) -> Result<Collected, E> {
-    let own = async { Ok::<_, E>(default_state(vault, newest.await?).await?) };
     let copies = join_all(places.others.iter().map(|store| of_copy(vault, store, places.timeout)));
     let (state, copies, fallbacks, spooled) =
-        futures::join!(own, copies, of_fallback_chains(vault, places), spooled);
+        futures::join!(own, copies, fallback::candidates(vault, places), spooled);
     let state = state?;
     let mut all = vec![state.candidate.clone()];
     all.extend(state.incomplete.clone().into_iter().chain(copies).chain(fallbacks));
@@ -115,7 +107,7 @@ async fn read(
 ) -> Result<(Vault, DefaultState), Failure> {
     let reading = async {
         let vault = open_in(store, cluster).await?;
-        let state = default_state(&vault, point::select(vault.chain(), None).await?).await?;
+        let state = find_default_state(&vault).await?;
         Ok((vault, state))
     };
     let read = tokio::time::timeout(timeout, reading).await;
@@ -162,65 +154,6 @@ fn timeline_of(copy: &Commit, vault: &Commit) -> Timeline {
     } else {
         Timeline::Later
     }
-}
-
-/// The fallback chains of the vault's cluster.
-#[holdfast_vault::boxed(?Send)]
-async fn of_fallback_chains(vault: &Vault, places: &Places<'_>) -> Vec<Candidate> {
-    let chains = match reliefs(vault.store()).await {
-        Ok(chains) => chains,
-        Err(error) => {
-            let text = format!("cannot look for fallback chains: {error}");
-            return vec![unknown(Holder::FallbackChain, "", Quality::Unreachable, text)];
-        }
-    };
-    let own = chains.iter().filter(|chain| chain.stands_for == vault.access().cluster());
-    let mut all = Vec::new();
-    for some in own.collect::<Vec<_>>().chunks(CHAINS_AT_ONCE) {
-        let reading = some.iter().map(|chain| of_fallback_chain(vault, places, chain.cluster));
-        all.extend(join_all(reading).await.into_iter().flatten());
-    }
-    all
-}
-
-/// A fallback chain is no part of the vault's chain, so its revision is all that orders it. Where
-/// that is unknown, or may belong to an abandoned timeline, the store's clock decides between a
-/// question and a warning.
-async fn of_fallback_chain(vault: &Vault, places: &Places<'_>, id: ClusterId) -> Option<Candidate> {
-    let stored_ms = |entry: &CatalogueEntry| {
-        entry.moment_ms().saturating_sub(entry.clock_skew().map_or(0, |skew| skew.ahead_ms))
-    };
-    let newest = vault.chain().catalogue().latest();
-    let newest_ms = newest.map_or(0, stored_ms);
-    let seems_older = match vault.store().list_all(&Names::new(id).commits(), MAX_COMMITS).await {
-        // The first commit of a chain has no snapshot.
-        Ok(commits) if commits.len() < 2 => return None,
-        Ok(commits) => commits.iter().all(|commit| commit.modified_ms < newest_ms),
-        Err(_) => false,
-    };
-    let advice = format!("choose it with --cluster {id}");
-    let Ok((_, state)) = read(places.own, id, places.timeout).await else {
-        let (quality, finding) = if seems_older {
-            (Quality::Unreachable, "cannot be read, and seems older by the store's clock")
-        } else {
-            (Quality::Unreadable, "has later snapshots")
-        };
-        let text = format!("a fallback chain {finding}: {advice} and the recovery key");
-        return Some(unknown(Holder::FallbackChain, &id.to_string(), quality, text));
-    };
-    let (mut candidate, newer) = offered(Holder::FallbackChain, &state);
-    let revision = candidate.position.revision;
-    let has_forked = vault.head().lineage.iter().any(|lineage| !lineage.parent_id.is_empty());
-    if seems_older && has_forked {
-        let text = format!(
-            "a fallback chain has revision {revision}, but seems to belong to an abandoned \
-             timeline: {advice}"
-        );
-        return (revision > newest.map_or(0, |entry| entry.revision))
-            .then(|| unknown(Holder::FallbackChain, &id.to_string(), Quality::Unreachable, text));
-    }
-    candidate.text = format!("a fallback chain {newer}: {advice}");
-    Some(candidate)
 }
 
 fn unknown(holder: Holder, name: &str, quality: Quality, text: String) -> Candidate {

@@ -24,6 +24,14 @@ pub struct DefaultState {
     pub incomplete: Option<Candidate>,
 }
 
+/// Selects the newest state, and gives the [`default_state`].
+///
+/// # Errors
+/// See [`PointError`].
+pub async fn find_default_state(vault: &Vault) -> Result<DefaultState, PointError> {
+    default_state(vault, point::select(vault.chain(), None).await?).await
+}
+
 /// The default state, given the `newest`. A snapshot that lacks records gives way to the last whole
 /// one, with the log after that. Later snapshots of its member stay the default, with a doubt.
 ///
@@ -34,9 +42,9 @@ pub async fn default_state(vault: &Vault, newest: Selected) -> Result<DefaultSta
     let entry = entry_of(vault, &newest);
     // A body that cannot be read fails the restore itself, with the cause.
     let facts = vault.facts(&entry).await.unwrap_or_default();
-    let whole = match facts.missing_revisions() {
-        0 => None,
-        _ => last_whole(vault, entry.number).await,
+    let whole = match facts.first_missing_revision() {
+        Some(_) => last_whole(vault, &facts).await,
+        None => None,
     };
     let Some((base, whole)) = whole else {
         return Ok(state(vault, with_loss_named(vault, newest, &facts), &facts).await);
@@ -72,8 +80,7 @@ pub async fn prefer_whole(
     let facts = vault.facts(&entry).await.unwrap_or_default();
     let revision = chosen.revision(entry.revision);
     if may_change
-        && !is_whole(&facts)
-        && let Some((base, _)) = last_whole(vault, entry.number).await
+        && let Some((base, _)) = last_whole(vault, &facts).await
         && base.revision <= revision
     {
         let points = Points::find(vault.chain()).await?;
@@ -86,15 +93,11 @@ pub async fn prefer_whole(
     Ok(with_loss_named(vault, chosen, &facts))
 }
 
-fn is_whole(facts: &Facts) -> bool {
-    facts.missing_revisions() == 0 && facts.whole_snapshot() == 0
-}
-
-/// The last whole snapshot before this one. The loss may have begun a timeline.
-async fn last_whole(vault: &Vault, before: u64) -> Option<(&CatalogueEntry, Facts)> {
-    let earlier = vault.chain().catalogue().entries().rev().filter(|entry| entry.number < before);
-    for entry in Vec::from_iter(earlier) {
-        if let Some(facts) = vault.facts(entry).await.ok().filter(is_whole) {
+/// The last snapshot before the loss that these facts name. The loss may have begun a timeline.
+async fn last_whole<'a>(vault: &'a Vault, lossy: &Facts) -> Option<(&'a CatalogueEntry, Facts)> {
+    let (entries, last) = (vault.chain().catalogue().entries(), lossy.whole_snapshot());
+    for entry in Vec::from_iter(entries.rev().filter(|entry| entry.number <= last)) {
+        if let Some(facts) = vault.facts(entry).await.ok().filter(|facts| !facts.shows_loss()) {
             return Some((entry, facts));
         }
     }
@@ -116,7 +119,7 @@ fn with_loss_named(vault: &Vault, mut selected: Selected, facts: &Facts) -> Sele
         Some(CatalogueEntry { number, revision, .. }) => Some(Note::doubt(format!(
             "{lack}; --snapshot {number} gives all of revision {revision}"
         ))),
-        None => (facts.missing_revisions() > 0).then(|| Note::doubt(lack)),
+        None => facts.first_missing_revision().map(|_| Note::doubt(lack)),
     });
     selected
 }

@@ -448,7 +448,7 @@ impl Findings {
             all.push(Observation { since_ms, ..failed(Check::Stores, text) });
         }
         let too_old =
-            self.newest.iter().filter_map(|newest| too_old_warning(&newest.source_version));
+            self.newest.iter().filter_map(|newest| too_old_warning(newest.etcd_version()));
         all.extend(too_old.map(|text| failed(Check::Upkeep, text)));
         all.extend(self.gaps.iter().map(|gap| failed(Check::Stores, gap.clone())));
         all.extend(self.control_plane.iter().flat_map(|coverage| coverage.observations(now_ms)));

@@ -1,6 +1,7 @@
 //! An agent starts while the key service is unreachable. With a recovery key, backups continue;
 //! without one, the stream waits in the spool.
 
+use super::recorded::{Damage, files};
 use super::running::{Agent, QUICK, cluster, configure};
 use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
@@ -78,14 +79,23 @@ async fn backups_continue_without_key_service_with_a_recovery_key() {
     assert!(output.err.contains(&relief), "the relief chain is mentioned: {}", output.err);
 
     // The vault's own state is older, whatever the store's clock says about the fallback chain.
-    for commit in std::fs::read_dir(site.path(&format!("vault/c/{relief}/commit/0"))).unwrap() {
-        let file = std::fs::File::open(commit.unwrap().path()).unwrap();
+    let chain = site.path(&format!("vault/c/{relief}"));
+    for path in files(&chain, "").keys() {
+        // The agent may have renamed an upload meanwhile.
+        let Ok(file) = std::fs::File::open(path) else { continue };
         file.set_modified(SystemTime::now() - Duration::from_secs(3 * 86_400)).unwrap();
     }
     let exported = site.path("exported.db").display().to_string();
     let export = [&["vault", "export", "--to", &exported], &list[1..]].concat();
     let output = site.succeed(&export).await;
     assert!(output.err.contains("but a fallback chain has a newer state"), "{}", output.err);
+    // An expiry rule removes the first commit before the others.
+    let commits = files(&chain, "/commit/");
+    let lost = Damage::Lost.to(commits.keys().next().unwrap());
+    std::fs::remove_file(&exported).unwrap();
+    let output = site.succeed(&export).await;
+    assert!(output.err.contains("but a fallback chain has a newer state"), "{}", output.err);
+    drop(lost);
 
     // The key service returns: the missing wrapped keys are added, the alarm ends, and the service
     // alone opens the relief chain.

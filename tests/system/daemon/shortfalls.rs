@@ -172,6 +172,18 @@ async fn a_log_that_a_wrong_clock_has_dated_gets_a_warning() {
 }
 
 #[tokio::test]
+#[ignore = "needs faketime"]
+async fn a_restore_on_a_slow_clock_has_the_writes_of_the_log() {
+    let (etcd, mut site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let mut agent = active(&site).await;
+    agent.stored(write(&etcd.client(), [put("key", "logged", 0)]).await).await;
+    drop(agent);
+    shift_clock(&mut site, -4 * 24 * 3600, StoreClock::Right);
+    State::of(&etcd).await.assert_restored(&site, &[]).await;
+}
+
+#[tokio::test]
 async fn a_newer_state_in_another_store_is_named() {
     let (mut log, replica) = (Recorded::start().await, Site::on_disk());
     configure(&log.site, "", &format!("  replicas: {}\n", replica.url()));

@@ -9,8 +9,10 @@ use holdfast_policies::clocks::{Agreement, Clocks, Skew};
 use std::str::FromStr;
 
 const CLOCK_AHEAD: &str = " clock_ahead_ms=";
-const MISSING_REVISIONS: &str = "missing_revisions=";
+const FIRST_MISSING: &str = "first_missing_revision=";
 const WHOLE_SNAPSHOT: &str = "whole_snapshot=";
+/// How every version records a record that the source has lost since the snapshot before.
+const VANISHED: &str = "Vanished(";
 
 /// The text, and the skew of these clocks if that is over ten minutes.
 pub(crate) fn with_skew(text: &str, clocks: Clocks) -> String {
@@ -59,23 +61,36 @@ impl Facts {
     /// `alarms` without the remarks.
     #[doc(hidden)]
     pub fn plain_alarms(&self) -> impl Iterator<Item = &String> {
-        let remarks = [MISSING_REVISIONS, WHOLE_SNAPSHOT];
+        let remarks = [FIRST_MISSING, WHOLE_SNAPSHOT];
         self.alarms.iter().filter(move |alarm| !remarks.iter().any(|name| alarm.starts_with(name)))
     }
 
-    /// How many revisions above the compaction lack records in the source.
+    /// The lowest revision above the compaction that lacks records in the source.
     #[doc(hidden)]
-    pub fn missing_revisions(&self) -> u64 {
-        self.remark(MISSING_REVISIONS)
+    pub fn first_missing_revision(&self) -> Option<i64> {
+        i64::try_from(self.remark(FIRST_MISSING)).ok().filter(|revision| *revision > 0)
     }
 
-    /// Sets [`Facts::missing_revisions`].
+    /// Sets [`Facts::first_missing_revision`].
     #[doc(hidden)]
-    pub fn set_missing_revisions(&mut self, count: u64) {
-        self.set_remark(MISSING_REVISIONS, count);
+    pub fn set_first_missing_revision(&mut self, revision: Option<i64>) {
+        self.set_remark(FIRST_MISSING, revision.map_or(0, i64::unsigned_abs));
     }
 
-    /// The last snapshot before the source lost records; 0 if it has lost none.
+    /// Whether its source lacked a record that the snapshot before it has.
+    pub(crate) fn has_vanished_record(&self) -> bool {
+        self.alarms.iter().any(|alarm| alarm.starts_with(VANISHED))
+    }
+
+    /// Whether its source is known to have lost records, now or earlier.
+    #[doc(hidden)]
+    pub fn shows_loss(&self) -> bool {
+        self.first_missing_revision().is_some()
+            || self.whole_snapshot() > 0
+            || self.has_vanished_record()
+    }
+
+    /// The last snapshot that is known to be from before the source lost records; 0: none.
     #[doc(hidden)]
     pub fn whole_snapshot(&self) -> u64 {
         self.remark(WHOLE_SNAPSHOT)
@@ -116,13 +131,13 @@ mod tests {
     #[test]
     fn a_remark_replaces_the_one_before_and_leaves_the_alarms() {
         let mut facts = Facts { alarms: vec!["NOSPACE on member 7".into()], ..Facts::default() };
-        facts.set_missing_revisions(5);
+        facts.set_first_missing_revision(Some(5));
         facts.set_whole_snapshot(2);
         facts.set_whole_snapshot(3);
-        assert_eq!(facts.alarms[1..], ["missing_revisions=5", "whole_snapshot=3"]);
-        assert_eq!((facts.missing_revisions(), facts.whole_snapshot()), (5, 3));
+        assert_eq!(facts.alarms[1..], ["first_missing_revision=5", "whole_snapshot=3"]);
+        assert_eq!((facts.first_missing_revision(), facts.whole_snapshot()), (Some(5), 3));
         assert_eq!(Vec::from_iter(facts.plain_alarms()), ["NOSPACE on member 7"]);
-        facts.set_missing_revisions(0);
-        assert_eq!((facts.missing_revisions(), facts.alarms.len()), (0, 2));
+        facts.set_first_missing_revision(None);
+        assert_eq!((facts.first_missing_revision(), facts.alarms.len()), (None, 2));
     }
 }

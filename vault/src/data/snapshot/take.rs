@@ -7,6 +7,7 @@
 
 mod commit;
 mod differences;
+mod loss;
 mod types;
 mod walking;
 
@@ -194,7 +195,9 @@ async fn prepare(
         differences::check_totals(&differences.totals, &result)?;
     }
     add_counts(&mut facts, &result);
-    facts.set_whole_snapshot(whole_snapshot(base, &facts, options));
+    let entries = chain.catalogue().entries();
+    let is_new_lineage = options.new_lineage.is_some();
+    facts.set_whole_snapshot(loss::whole_snapshot(entries, base.facts(), &facts, is_new_lineage));
     let mut buckets;
     (buckets, source) = body::read_buckets(&access, keys, source, base, options).await?;
     result.findings.extend(buckets.lost.iter().copied().map(Finding::Lost));
@@ -271,19 +274,6 @@ fn refusal(
         HistoryMatch::Late { reason } => Some(Outcome::Late { reason }),
         HistoryMatch::Diverged { fork, reason } => Some(Outcome::Diverged { fork, reason }),
         HistoryMatch::Unrelated { reason } => Some(Outcome::Unrelated { reason }),
-    }
-}
-
-/// See [`Facts::whole_snapshot`]. A compaction hides a loss but does not end it, so it lasts until
-/// another member or another timeline gives a snapshot.
-fn whole_snapshot(base: &base::Base, facts: &Facts, options: &SnapshotOptions) -> u64 {
-    let Some((entry, before)) = base.entry().zip(base.facts()) else { return 0 };
-    let is_same_source = options.new_lineage.is_none()
-        && (facts.is_from_log() || facts.etcd_member_id == before.etcd_member_id);
-    match facts.missing_revisions() {
-        1.. if before.missing_revisions() == 0 && before.whole_snapshot() == 0 => entry.number,
-        0 if !is_same_source => 0,
-        _ => before.whole_snapshot(),
     }
 }
 
