@@ -201,6 +201,20 @@ class EmptyClusterInTheVault(Recovery):
         expect(site.first.succeed("holdfast recover"), "Nothing to do", "agent does not run")
 
 
+class SurvivorElsewhere(Recovery):
+    """cp2 runs without a quorum and tells the vault's revision, but only its files show where its log ends."""
+
+    page, sections = "lost-quorum.md", ()
+
+    def end(self, site):
+        site.first.succeed("holdfast backup")
+        site.stop_etcd("cp1", "cp3")
+        site.first.succeed("rm -r /var/lib/etcd/member")
+        expect(self.refuse(site, "--lost cp3", "cp2 runs without a quorum, and its files may have writes"), "recover there")
+        expect(site.nodes["cp2"].succeed("holdfast recover --yes --lost cp1,cp3"), "Continue from this node's data")
+        site.nodes["cp2"].succeed(VALUE)
+
+
 class BackInTimeAndUndo(Recovery):
     page, way, lost, bundled = "total-loss.md", "a moment was chosen", "cp2,cp3", True
     sections = ("Go back in time", "Undo")

@@ -124,14 +124,15 @@ impl Survey {
             one.holder == holder && (holder == Holder::Vault || one.name == THIS_NODE)
         };
         let Some(used) = all.iter().find(is_used) else { return Ok(()) };
-        match choice::take(used, &all).objections.first() {
-            Some(objection) => Err(RecoverError::Unfit(self.question(objection, way))),
-            None => Ok(()),
-        }
+        // One flag answers all questions, so all are asked at once.
+        let objections = choice::take(used, &all).objections;
+        let mut questions = Vec::from_iter(objections.iter().map(|one| self.question(one, used)));
+        questions.dedup();
+        if questions.is_empty() { Ok(()) } else { Err(RecoverError::Unfit(questions.join(".\n"))) }
     }
 
-    /// Says what may hold more, and names a command for each answer.
-    fn question(&self, objection: &Candidate, way: Way) -> String {
+    /// Says what may hold more than `used`, and names a command for each answer.
+    fn question(&self, objection: &Candidate, used: &Candidate) -> String {
         let (origin, stored) = (self.node.prepared.origin, self.contents.revision);
         let restore = format!("--revision {stored} restores the {origin}'s data");
         let more = match objection.bound.revision {
@@ -155,17 +156,32 @@ impl Survey {
                      {details}. {answers}; {restore}"
                 )
             }
-            Holder::Member => {
-                format!("{} may have {more}. Choose: recover there; {restore}", objection.name)
-            }
+            Holder::Member => question_about_running(objection, used),
             _ if objection.text.is_empty() => format!(
                 "the {origin} may have later changes of users than this node. Choose: --survivor \
                  continues from this node's data; {restore}"
             ),
-            _ if way == Way::Restore => {
+            _ if used.holder == Holder::Vault => {
                 format!("{}, or give --revision {stored} to do without it", objection.text)
             }
             _ => format!("{}, or give --survivor to do without it", objection.text),
         }
     }
+}
+
+/// For another member, which runs without a quorum.
+fn question_about_running(member: &Candidate, used: &Candidate) -> String {
+    let (name, revision, (term, index)) = (&member.name, member.position.revision, used.last_entry);
+    let answers = match used.holder {
+        Holder::Member => format!(
+            "This node's log ends at term {term}, index {index}. Run `holdfast recover --dry-run` \
+             there too, and give --survivor on the node with the highest term, and then index"
+        ),
+        _ => "Choose: recover there; or run `holdfast recover --stop` there and name it in --lost"
+            .to_owned(),
+    };
+    format!(
+        "{name} runs without a quorum, and its files may have writes after revision {revision}. \
+         {answers}"
+    )
 }

@@ -55,7 +55,10 @@ impl Situation {
 pub(in crate::recover) fn candidates(seen: &Situation, details: &Details) -> Vec<Candidate> {
     let running = |name: &str, data: &Data| {
         let last_entry = details.applied.get(name).copied().unwrap_or_default();
-        let position = Position::new(data.revision, last_entry.1);
+        // The applied index counts empty entries, and a database's index does not. By it, two equal
+        // members would each find the other newer.
+        let index = if name == THIS_NODE { last_entry.1 } else { 0 };
+        let position = Position::new(data.revision, index);
         let mut candidate = Candidate::new(Holder::Member, name, position);
         candidate.last_entry = last_entry;
         candidate
@@ -66,9 +69,7 @@ pub(in crate::recover) fn candidates(seen: &Situation, details: &Details) -> Vec
     if let Some(mut own) = own.take_if(|_| seen.keeps_survivor && local.is_some()) {
         // Only a later revision of the same records counts against the operator's choice.
         let fellows = others.filter(|(other, data)| seen.is_current(data) && !seen.differs(other));
-        let at = |data: &Data| Position::new(data.revision, 0);
-        let fellows =
-            fellows.map(|(other, data)| Candidate::new(Holder::Member, &other.name, at(data)));
+        let fellows = fellows.map(|(other, data)| running(&other.name, data));
         (own.quality, own.timeline, own.preference) = (Quality::Exact, Timeline::Current, 2);
         return fellows.chain([own]).collect();
     }
@@ -80,7 +81,8 @@ pub(in crate::recover) fn candidates(seen: &Situation, details: &Details) -> Vec
     for (other, data) in others {
         let Some(timeline) = seen.timeline(data) else { continue };
         let mut candidate = running(&other.name, data);
-        candidate.timeline = timeline;
+        // etcd's API tells nothing of the entries after the last commit.
+        (candidate.timeline, candidate.bound.revision) = (timeline, i64::MAX);
         all.push(candidate);
     }
     let is_empty = seen.local.has(History::Empty);

@@ -111,6 +111,47 @@ fn a_survivor_that_has_missed_a_change_of_users_gives_way_to_the_vault() {
 }
 
 #[test]
+fn another_member_without_a_quorum_may_have_more_than_it_tells() {
+    let objections = |situation: &Situation| {
+        let all = candidates(situation, &Details::default());
+        let choice = choice::choose(&all).unwrap();
+        Vec::from_iter(choice.objections.iter().map(|objection| objection.name.clone()))
+    };
+    assert!(objections(&situation(&["100", "-", "-"])).is_empty());
+    for words in [["-", "100", "-"], ["100", "100", "-"], ["110", "99", "-"]] {
+        assert_eq!(objections(&situation(&words)), ["cp2"], "{words:?}");
+    }
+    let chosen = Situation { keeps_survivor: true, ..situation(&["100", "100", "-"]) };
+    assert!(objections(&chosen).is_empty());
+}
+
+#[test]
+fn two_equal_survivors_of_five_do_not_send_the_operator_to_each_other() {
+    let own = choice::Candidate::new(Holder::Member, THIS_NODE, choice::Position::new(100, 69));
+    let applied = [("cp2".to_owned(), (3, 70))].into();
+    let details = Details { own: Some(own), applied, ..Details::default() };
+    let members = (1..=5).map(member).collect();
+    let local = Seen::Holding(Data { members, ..data(1, 100, History::Same) });
+    let situation = Situation { local, ..situation(&["-", "100", "-"]) };
+    let decision = decide_with(Origin::Vault, (&situation, &details), &["cp3".into()]);
+    assert_eq!(decision.unwrap().way, Way::Survivor);
+}
+
+#[test]
+fn a_chosen_survivor_drops_the_entries_that_a_later_term_has_replaced() {
+    let mut own = choice::Candidate::new(Holder::Member, THIS_NODE, choice::Position::new(100, 70));
+    (own.unconfirmed, own.last_entry) = (Some(choice::Position::new(101, 71)), (2, 71));
+    let chosen = Situation { keeps_survivor: true, ..situation(&["100", "100", "-"]) };
+    for (applied, revision) in [((2, 70), 101), ((3, 71), 100)] {
+        let applied = [("cp2".to_owned(), applied)].into();
+        let details = Details { own: Some(own.clone()), applied, ..Details::default() };
+        let all = candidates(&chosen, &details);
+        let choice = choice::choose(&all).unwrap();
+        assert_eq!((&*choice.chosen.name, choice.position.revision), (THIS_NODE, revision));
+    }
+}
+
+#[test]
 fn a_member_of_a_cluster_that_was_replaced_is_no_survivor() {
     let mut situation = situation(&["150", "-", "-"]);
     (situation.cluster_id, situation.former_ids) = (8, [7].into());
