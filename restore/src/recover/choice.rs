@@ -156,7 +156,7 @@ impl Survey {
                      {details}. {answers}; {restore}"
                 )
             }
-            Holder::Member => question_about_running(objection, used),
+            Holder::Member => self.question_about_running(objection, used),
             _ if objection.text.is_empty() => format!(
                 "the {origin} may have later changes of users than this node. Choose: --survivor \
                  continues from this node's data; {restore}"
@@ -167,21 +167,56 @@ impl Survey {
             _ => format!("{}, or give --survivor to do without it", objection.text),
         }
     }
-}
 
-/// For another member, which runs without a quorum.
-fn question_about_running(member: &Candidate, used: &Candidate) -> String {
-    let (name, revision, (term, index)) = (&member.name, member.position.revision, used.last_entry);
-    let answers = match used.holder {
-        Holder::Member => format!(
-            "This node's log ends at term {term}, index {index}. Run `holdfast recover --dry-run` \
-             there too, and give --survivor on the node with the highest term, and then index"
-        ),
-        _ => "Choose: recover there; or run `holdfast recover --stop` there and name it in --lost"
-            .to_owned(),
-    };
-    format!(
-        "{name} runs without a quorum, and its files may have writes after revision {revision}. \
-         {answers}"
-    )
+    /// For another member, which runs without a quorum.
+    fn question_about_running(&self, member: &Candidate, used: &Candidate) -> String {
+        const STOP: &str = "run `holdfast recover --stop` there and name it in --lost";
+        let (origin, stored) = (self.node.prepared.origin, self.contents.revision);
+        let revision = member.position.revision;
+        let answers = match used.holder {
+            Holder::Member => format!(
+                "Run `holdfast recover --dry-run` there. If that sends you back here, or its log \
+                 ends no later, give --survivor here ({})",
+                self.log_end()
+            ),
+            _ if revision < stored => format!(
+                "The {origin} has revision {stored}. To restore that, {STOP}; `holdfast salvage` \
+                 then tells how far its files go"
+            ),
+            _ => format!("Choose: recover there; or {STOP}"),
+        };
+        format!(
+            "{} runs without a quorum, and its files may have writes after revision {revision}. \
+             {answers}",
+            member.name
+        )
+    }
+
+    /// Where this node's log ends. Of two logs, the one with the higher term ends later.
+    fn log_end(&self) -> String {
+        match self.details.own.as_ref().map(|own| own.last_entry) {
+            Some((term @ 1.., index)) => {
+                format!("this node's log ends at term {term}, index {index}")
+            }
+            _ => "the end of this node's log cannot be read".to_owned(),
+        }
+    }
+
+    /// What a new cluster from this node's data gives up, where a flag has chosen that.
+    pub(super) fn warn_of_survivor(&self) -> Vec<String> {
+        let all = decide::candidates(&self.situation, &self.details);
+        let own = all.iter().find(|candidate| candidate.name == THIS_NODE);
+        let reach = own.map_or(0, |own| own.reach(&all).revision);
+        let (origin, stored) = (self.node.prepared.origin, self.contents.revision);
+        let is_behind = self.request.keeps_survivor && reach < stored;
+        let behind = format!("the {origin} has revision {stored}, and this node only {reach}");
+        // Of three members, two survivors have a quorum, and need no choice.
+        let members = self.situation.local.data().into_iter().flat_map(|data| &data.members);
+        let is_large = members.filter(|member| !member.is_learner).count() > 3;
+        let compare = format!(
+            "{}. If another member has its data, and its log ends later, recover there",
+            self.log_end()
+        );
+        is_behind.then_some(behind).into_iter().chain(is_large.then_some(compare)).collect()
+    }
 }

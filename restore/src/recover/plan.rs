@@ -195,10 +195,13 @@ impl Survey {
     async fn check_data(&self, way: Way) -> Result<Vec<String>, RecoverError> {
         self.check_choice(way)?;
         let warnings = [self.warn_of_damage(way), self.check_records(way).await?];
-        if way != Way::Survivor {
+        let mut warnings = Vec::from_iter(warnings.into_iter().flatten());
+        if way == Way::Survivor {
+            warnings.extend(self.warn_of_survivor());
+        } else {
             self.forget_rescued();
         }
-        Ok(warnings.into_iter().flatten().collect())
+        Ok(warnings)
     }
 
     /// A cluster with an alarm answers reads, and refuses every write. A restart does not help.

@@ -106,6 +106,17 @@ async fn backups_continue_without_key_service_with_a_recovery_key() {
     assert_eq!(agent.page("/healthz").unwrap().0, 200);
     drop(agent);
     site.succeed(&site.on_vault(&["vault", "check", "--level", "2", "--cluster", &relief])).await;
+
+    // The vault goes on, and a copy gives the fallback chain the latest dates in the store.
+    contents::put(&etcd.client(), (120..125).map(|index| object(31, index, 1)), 1).await.unwrap();
+    site.back_up().await;
+    for path in files(&chain, "").keys() {
+        std::fs::File::open(path).unwrap().set_modified(SystemTime::now()).unwrap();
+    }
+    std::fs::remove_file(&exported).unwrap();
+    let said = site.succeed(&export).await.err;
+    assert!(said.contains("below the vault's") && !said.contains("but a fallback"), "{said}");
+
     let dashed = recovery_key.trim_start_matches("HFKEY-");
     for form in [dashed.to_owned(), dashed.replace('-', "")] {
         site.assert_not_printed(&[form.as_bytes(), form.to_lowercase().as_bytes()]);

@@ -90,7 +90,7 @@ async fn candidate(
         let (quality, finding) = if seems_older {
             (Quality::Unreachable, "cannot be read, and seems older by the store's clock")
         } else {
-            (Quality::Unreadable, "has later snapshots")
+            (Quality::Unreadable, "cannot be read, and may have later snapshots")
         };
         let text = format!("a fallback chain {finding}: {advice} and the recovery key");
         return Some(unknown(Holder::FallbackChain, &name, quality, text));
@@ -106,7 +106,19 @@ async fn candidate(
         return (revision > newest.revision)
             .then(|| unknown(Holder::FallbackChain, &name, Quality::Unreachable, text));
     }
-    candidate.text = format!("a fallback chain {newer}: {advice}");
+    if candidate.timeline == Timeline::Current {
+        candidate.text = format!("a fallback chain {newer}: {advice}");
+        return Some(candidate);
+    }
+    candidate.text = format!(
+        "a fallback chain has revision {revision}, below the vault's {}, but may have been \
+         written later: if the cluster was restored meanwhile, {advice}",
+        newest.revision
+    );
+    // A copy of the vault renews the store's dates, so those alone ask no question.
+    if state.time_ms < newest.time_ms {
+        candidate.quality = Quality::Unreachable;
+    }
     Some(candidate)
 }
 
