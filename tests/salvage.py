@@ -158,6 +158,11 @@ class Trial:
         self.name += "-torn"
         lay_out(damage.torn_wal(history, commits, dice))
         counts["WAL torn too"] = self.salvage(commit, has_wal=False)[1]
+        if row == "in a compaction":
+            self.name = self.name.removesuffix("-torn") + "-old-leaf"
+            for db in damage.old_leaves_as_root(history, commit, dice):
+                lay_out()
+                self.salvage(commit)
         return counts
 
     def surgery(self):

@@ -83,9 +83,13 @@ impl Database {
         let pages = Vec::from_iter(roots.iter().filter(is_newest).filter_map(|root| root.records));
         let is_before_3_6 = database.checkpoints.iter().any(Checkpoint::is_before_3_6);
         database.holes = tree.relink(&pages, database.compacted, is_before_3_6);
-        for (node, link) in scan.nodes.iter().zip(tree.links) {
-            if let Content::Leaf(records, _) = &node.content {
-                scan.records[records.clone()].iter_mut().for_each(|record| record.link = link);
+        for ((node, link), is_relinked) in scan.nodes.iter().zip(tree.links).zip(tree.is_relinked) {
+            let Content::Leaf(records, _) = &node.content else { continue };
+            for record in &mut scan.records[records.clone()] {
+                // After a lost write, the root's page can hold an old leaf, which is a tree too.
+                let is_left_out = link == Link::Linked && !is_relinked;
+                record.is_compacted = is_left_out && database.is_known_at(record.revision());
+                record.link = link;
             }
         }
         let padded = std::mem::take(&mut scan.padded);
@@ -124,6 +128,12 @@ impl Database {
     pub(super) fn revision(&self) -> i64 {
         let last = self.records(Pages::Linked).next_back();
         last.map_or(1, |record| record.main).max(self.compacted(Pages::Linked))
+    }
+
+    /// Whether the relinked tree tells which records there are at this revision.
+    fn is_known_at(&self, at: Revision) -> bool {
+        let later = self.holes.partition_point(|hole| hole.end <= at);
+        at.main <= self.compacted && !self.holes.get(later).is_some_and(|hole| hole.contains(&at))
     }
 
     fn add_damage(&mut self, finding: impl std::fmt::Display) {
@@ -254,8 +264,10 @@ fn best_copies(
         if copies.iter().any(|copy| !copy.has_content_of(&copies[0])) {
             mark_wrong(copies, files, log)?;
         }
-        copies[0] =
-            Located { is_compacted: leaves > copies.len(), ..best_copy(copies, files.is_verified) };
+        let is_left_out =
+            copies[0].is_compacted && copies.iter().all(|copy| copy.link != Link::Relinked);
+        let is_compacted = is_left_out || leaves > copies.len();
+        copies[0] = Located { is_compacted, ..best_copy(copies, files.is_verified) };
     }
     records.dedup_by_key(|record| record.revision());
     records.shrink_to_fit();

@@ -57,7 +57,8 @@ pub(super) struct Located {
     pub(super) link: Link,
     /// Whether it reaches into an overflow page, of which nothing shows that it was written.
     pub(super) overflows: bool,
-    /// Whether a leaf has its neighbours without it, so that a compaction has removed it.
+    /// Whether a leaf or the relinked tree has its neighbours without it, so that a compaction has
+    /// removed it.
     pub(super) is_compacted: bool,
     /// Whether the tree has other bytes for it.
     pub(super) is_replaced: bool,

@@ -58,6 +58,8 @@ pub(super) struct Tree<'a> {
     subtrees: Vec<Option<Subtree>>,
     /// For each node.
     pub(super) links: Vec<Link>,
+    /// For each node: whether [`Tree::relink`] has used it, even if it is linked.
+    pub(super) is_relinked: Vec<bool>,
 }
 
 /// The nodes that one walk has reached, and its holes.
@@ -70,7 +72,7 @@ struct Walk {
 impl<'a> Tree<'a> {
     pub(super) fn new(nodes: &'a [Node]) -> Tree<'a> {
         let (subtrees, links) = (vec![None; nodes.len()], vec![Link::Loose; nodes.len()]);
-        let mut tree = Tree { nodes, subtrees, links };
+        let mut tree = Tree { nodes, subtrees, links, is_relinked: vec![false; nodes.len()] };
         let mut begun = vec![false; nodes.len()];
         (0..nodes.len()).for_each(|node| tree.measure(node, 0, &mut begun));
         tree
@@ -160,12 +162,18 @@ impl<'a> Tree<'a> {
         Walk { link, reached: vec![false; self.nodes.len()], holes: Vec::new() }
     }
 
+    fn mark(&mut self, node: usize, link: Link) {
+        self.links[node] = self.links[node].min(link);
+        self.is_relinked[node] |= link == Link::Relinked;
+    }
+
     /// `place`: the hole that there is without the node.
     fn walk(&mut self, node: Option<usize>, mut place: Hole, walk: &mut Walk) {
         let Some(node) = node.filter(|node| !walk.reached[*node]) else {
             return walk.holes.push(place);
         };
-        (walk.reached[node], self.links[node]) = (true, self.links[node].min(walk.link));
+        walk.reached[node] = true;
+        self.mark(node, walk.link);
         let Node { last, ref content, .. } = self.nodes[node];
         if matches!(content, Content::Leaf(_, false)) || last >= place.revisions.end {
             place.revisions.start = after(last);
@@ -199,7 +207,7 @@ impl<'a> Tree<'a> {
             walk.holes.push(Hole { revisions: START..next, page: 0 });
         }
         while let Some(&Version { node, is_whole, .. }) = versions.get(&next) {
-            self.links[node] = self.links[node].min(Link::Relinked);
+            self.mark(node, Link::Relinked);
             let Some(place) = self.child_with(node, compacted) else {
                 next = if is_whole { limit } else { after(self.nodes[node].last) };
                 break;
