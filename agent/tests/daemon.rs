@@ -164,10 +164,12 @@ async fn the_agents_status_is_written_into_the_vault() {
     let running = tokio::spawn(daemon(site.config(&url, ""), parts(), signals));
     let vault = site.open().await;
     let end = Instant::now() + Duration::from_secs(90);
-    let status = loop {
+    let (status, since_ms) = loop {
         let status = vault.read_status().await.known().cloned().unwrap();
-        if !status.problems.is_empty() {
-            break status;
+        // While a slow round runs, the status already has a problem: the last one is too old.
+        let wrong_hash = status.problems.iter().find(|problem| problem.text.contains("HashKV"));
+        if let Some(since_ms) = wrong_hash.map(|problem| problem.since_ms) {
+            break (status, since_ms);
         }
         assert!(Instant::now() < end, "{status:?}");
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -176,7 +178,7 @@ async fn the_agents_status_is_written_into_the_vault() {
         status.next_run_ms > status.written_ms && status.overdue_ms > status.next_run_ms,
         "{status:?}"
     );
-    assert!(status.problems[0].text.contains("HashKV") && status.problems[0].since_ms > 0);
+    assert!(since_ms > 0);
     assert!(status.head_number > 0 && status.head_sha256.len() == 32);
     terminate.send(()).await.unwrap();
     running.await.unwrap().unwrap();

@@ -9,6 +9,7 @@ use holdfast_tests::etcd::{Etcd, Options};
 use holdfast_tests::kms::KeyPlugin;
 use holdfast_tests::objects::{Object, object};
 use holdfast_tests::site::{Provider, Site};
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 const DONE: &str = "holdfast_jobs_completed_total{job=\"round\"}";
@@ -28,6 +29,15 @@ async fn vault_of(plugin: &KeyPlugin) -> (Etcd, Site) {
 fn word(output: &str, mark: &str) -> String {
     let found = output.split_whitespace().find(|word| word.starts_with(mark));
     found.unwrap_or_else(|| panic!("no {mark} in\n{output}")).to_owned()
+}
+
+/// Gives all objects of a chain this date in the store.
+fn set_dates(chain: &Path, date: SystemTime) {
+    for path in files(chain, "").keys() {
+        // The agent may have renamed an upload meanwhile.
+        let Ok(file) = std::fs::File::open(path) else { continue };
+        file.set_modified(date).unwrap();
+    }
 }
 
 #[tokio::test]
@@ -80,11 +90,7 @@ async fn backups_continue_without_key_service_with_a_recovery_key() {
 
     // The vault's own state is older, whatever the store's clock says about the fallback chain.
     let chain = site.path(&format!("vault/c/{relief}"));
-    for path in files(&chain, "").keys() {
-        // The agent may have renamed an upload meanwhile.
-        let Ok(file) = std::fs::File::open(path) else { continue };
-        file.set_modified(SystemTime::now() - Duration::from_secs(3 * 86_400)).unwrap();
-    }
+    set_dates(&chain, SystemTime::now() - Duration::from_secs(3 * 86_400));
     let exported = site.path("exported.db").display().to_string();
     let export = [&["vault", "export", "--to", &exported], &list[1..]].concat();
     let output = site.succeed(&export).await;
@@ -110,9 +116,7 @@ async fn backups_continue_without_key_service_with_a_recovery_key() {
     // The vault goes on, and a copy gives the fallback chain the latest dates in the store.
     contents::put(&etcd.client(), (120..125).map(|index| object(31, index, 1)), 1).await.unwrap();
     site.back_up().await;
-    for path in files(&chain, "").keys() {
-        std::fs::File::open(path).unwrap().set_modified(SystemTime::now()).unwrap();
-    }
+    set_dates(&chain, SystemTime::now());
     std::fs::remove_file(&exported).unwrap();
     let said = site.succeed(&export).await.err;
     assert!(said.contains("below the vault's") && !said.contains("but a fallback"), "{said}");
