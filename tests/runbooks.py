@@ -337,6 +337,20 @@ class CorruptSurvivor(Recovery):
         site.first.succeed(VALUE)
 
 
+class TwoSurvivorsOfFive(Recovery):
+    """Both run, and one of them serves a wrong value. The flag that chooses between them would also accept that value."""
+
+    page, nodes, sections = "lost-quorum.md", 5, ()
+
+    def end(self, site):
+        site.first.succeed("systemctl stop holdfast-agent etcd; sed -i s/value-7/wrong-7/ /var/lib/etcd/member/snap/db; systemctl start etcd")
+        site.first.succeed(HEALTHY % "https://10.0.0.1:2379,https://10.0.0.2:2379")
+        site.stop_etcd("cp3", "cp4", "cp5")
+        lost, differs = "--lost cp3,cp4,cp5", "differs from the vault's in 1 record"
+        expect(self.refuse(site, lost, "cp2 runs without a quorum"), differs)
+        expect(site.first.succeed(f"holdfast recover --dry-run {lost} --survivor"), differs, "this node's log ends at term")
+
+
 class DoesNotStart(Recovery):
     """The only member has lost both meta pages."""
 

@@ -270,7 +270,11 @@ impl Run<'_> {
         let mut node = Node::read_at(&vault, &request.identity, files_at_ms).await?;
         let Chosen { selected, objections } = self.select((&vault, place.as_mut()), &node).await?;
         let config = place.as_ref().and_then(|place| place.config.as_ref());
-        node.offer_login(config.and_then(|config| client_config(&config.etcd).ok()?.credentials));
+        match config.map(|config| client_config(&config.etcd)).transpose() {
+            Ok(client) => node.offer_login(client.and_then(|client| client.credentials)),
+            // A new machine may get the password file only with the recovery.
+            Err(error) => errln!("WARNING: the login of the agent is not used: {error}"),
+        }
         if let Some(moment_ms) = arguments.source.which.moment_ms(vault.chain(), &selected) {
             node.warn_of_changes(vault.chain(), moment_ms).await;
         }

@@ -46,7 +46,7 @@ def certificates(folder, expired):
             "policy=p\nunique_subject=no\ncopy_extensions=copy\n[p]\ncommonName=supplied\n")
         (folder / "index").write_text("")
         (folder / "serial").write_text("1000\n")
-    names = "IP:127.0.0.1,IP:10.0.0.1,IP:10.0.0.2,IP:10.0.0.3,DNS:localhost"
+    names = "IP:127.0.0.1,DNS:localhost" + "".join(f",IP:10.0.0.{n}" for n in range(1, 6))
     for name in ("server", "peer", "healthcheck-client"):
         if not (folder / f"{name}.key").exists():
             openssl("req", "-newkey", "rsa:2048", "-nodes", "-subj", f"/CN={name}", "-keyout", f"{name}.key",

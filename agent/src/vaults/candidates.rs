@@ -10,6 +10,7 @@ use holdfast_restore::candidates::{DefaultState, find_default_state};
 use holdfast_restore::text;
 use holdfast_vault::format::ClusterId;
 use holdfast_vault::proto::Commit;
+use holdfast_vault::relief::reliefs;
 use holdfast_vault::{Vault, VaultError, VaultOptions};
 use std::error::Error;
 use std::time::Duration;
@@ -68,9 +69,11 @@ pub async fn collect<E>(
     spooled: impl Future<Output = Option<i64>>,
 ) -> Result<Collected, E> {
     let copies = join_all(places.others.iter().map(|store| of_copy(vault, store, places.timeout)));
-    let (state, copies, fallbacks, spooled) =
-        futures::join!(own, copies, fallback::candidates(vault, places), spooled);
+    let (state, copies, chains, spooled) =
+        futures::join!(own, copies, reliefs(vault.store()), spooled);
     let state = state?;
+    let fallbacks =
+        fallback::candidates(vault, places, chains, state.candidate.position.revision).await;
     let mut all = vec![state.candidate.clone()];
     all.extend(state.incomplete.clone().into_iter().chain(copies).chain(fallbacks));
     all.extend(spooled.map(|revision| {

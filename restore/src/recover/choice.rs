@@ -3,7 +3,6 @@
 
 use holdfast_policies::choice::{self, Candidate, Holder, Timeline};
 
-use super::RecoverError;
 use super::decide::{self, Decision, Refusal, Seen, THIS_NODE, Way};
 use super::local::{Look, users_in};
 use super::probe::raft_position;
@@ -100,15 +99,15 @@ impl Survey {
         own.keeps_unconfirmed(&all)
     }
 
-    /// Refuses a way that may give up writes, unless the operator has chosen it. A cluster whose
-    /// members have a quorum needs no choice.
-    pub(super) fn check_choice(&self, way: Way) -> Result<(), RecoverError> {
+    /// The questions about a way that may give up writes, unless the operator has chosen it. A
+    /// cluster whose members have a quorum needs no choice.
+    pub(super) fn questions(&self, way: Way) -> Vec<String> {
         let (request, situation) = (&self.request, &self.situation);
         let has_fellows =
             situation.others.iter().any(|other| !matches!(other.seen, Seen::Absent(_)));
         let holder = match way {
             _ if request.has_moment || request.keeps_survivor || request.keeps_data => {
-                return Ok(());
+                return Vec::new();
             }
             Way::Restore => Holder::Vault,
             Way::Survivor => Holder::Member,
@@ -117,18 +116,17 @@ impl Survey {
             {
                 Holder::Member
             }
-            Way::Keep | Way::Join | Way::Files => return Ok(()),
+            Way::Keep | Way::Join | Way::Files => return Vec::new(),
         };
         let all = decide::candidates(situation, &self.details);
         let is_used = |one: &&Candidate| {
             one.holder == holder && (holder == Holder::Vault || one.name == THIS_NODE)
         };
-        let Some(used) = all.iter().find(is_used) else { return Ok(()) };
-        // One flag answers all questions, so all are asked at once.
+        let Some(used) = all.iter().find(is_used) else { return Vec::new() };
         let objections = choice::take(used, &all).objections;
         let mut questions = Vec::from_iter(objections.iter().map(|one| self.question(one, used)));
         questions.dedup();
-        if questions.is_empty() { Ok(()) } else { Err(RecoverError::Unfit(questions.join(".\n"))) }
+        questions
     }
 
     /// Says what may hold more than `used`, and names a command for each answer.
@@ -202,7 +200,8 @@ impl Survey {
         }
     }
 
-    /// What a new cluster from this node's data gives up, where a flag has chosen that.
+    /// Warns if a new cluster from this node's data is behind the vault, or if another survivor may
+    /// have a longer log.
     pub(super) fn warn_of_survivor(&self) -> Vec<String> {
         let all = decide::candidates(&self.situation, &self.details);
         let own = all.iter().find(|candidate| candidate.name == THIS_NODE);

@@ -193,8 +193,13 @@ impl Survey {
 
     /// Refuses a way that loses writes or goes on with wrong records. Returns the warnings.
     async fn check_data(&self, way: Way) -> Result<Vec<String>, RecoverError> {
-        self.check_choice(way)?;
-        let warnings = [self.warn_of_damage(way), self.check_records(way).await?];
+        let (of_records, questions) = (self.check_records(way).await, self.questions(way));
+        // One flag answers all questions, so all are asked at once.
+        if !questions.is_empty() {
+            let all = of_records.err().map(|error| error.to_string()).into_iter().chain(questions);
+            return Err(RecoverError::Unfit(Vec::from_iter(all).join(".\n")));
+        }
+        let warnings = [self.warn_of_damage(way), of_records?];
         let mut warnings = Vec::from_iter(warnings.into_iter().flatten());
         if way == Way::Survivor {
             warnings.extend(self.warn_of_survivor());

@@ -18,7 +18,7 @@ use holdfast_vault::access::sha256;
 use holdfast_vault::snapshot::{ReadOptions, RecordStream};
 
 use super::contents::History;
-use super::decide::{Seen, Way};
+use super::decide::{Data, Seen, Way};
 use super::local::{Copy, sandbox_beside};
 use super::probe::connection;
 use super::survey::Survey;
@@ -123,53 +123,34 @@ pub(super) async fn differences(
 }
 
 impl Survey {
-    /// Refuses to keep or continue data that is corrupt. Returns a warning if that is not known.
+    /// Refuses to keep or continue data that is corrupt. Returns a warning if that is not known, or
+    /// if `--survivor` has chosen the data.
     pub(super) async fn check_records(&self, way: Way) -> Result<Option<String>, RecoverError> {
         let (local, origin) = (&self.situation.local, self.node.prepared.origin);
-        let is_chosen =
-            self.request.keeps_survivor || self.request.keeps_data || self.situation.is_placed;
-        let Some(data) = local.data().filter(|_| !is_chosen) else { return Ok(None) };
+        let is_given = self.request.keeps_data || self.situation.is_placed;
+        let Some(data) = local.data().filter(|_| !is_given) else { return Ok(None) };
         let is_same = data.cluster_id == self.contents.cluster_id;
-        let is_due =
-            way == Way::Survivor || way == Way::Keep && is_same && data.history == History::Same;
-        let (dirs, serves) = (self.dirs(), matches!(local, Seen::Serving(_)));
-        let (own, count) = match serves {
-            _ if !is_due => return Ok(None),
-            true => match self.snapshot().await {
-                Ok(own) if is_same => {
-                    let count = differences(&own, &self.state).await?;
-                    (own, count)
-                }
-                Ok(own) => (own, 0),
-                Err(error) => {
-                    return Ok(Some(format!(
-                        "only a sample of this node's records was compared with the {origin}'s: {error}"
-                    )));
-                }
-            },
-            false => {
-                let copy = Copy::if_in_use(&dirs).await?;
-                let member = self.rescue(copy.as_ref().map_or(&dirs, |copy| &copy.dirs)).await?;
-                let count = if is_same { member.differences(&self.state).await? } else { 0 };
-                member.unlock();
-                (member.confirmed.clone(), count)
-            }
+        if way != Way::Survivor && !(way == Way::Keep && is_same && data.history == History::Same) {
+            return Ok(None);
+        }
+        let serves = matches!(local, Seen::Serving(_));
+        let snapshot = match serves {
+            true => self.snapshot().await.map(Some),
+            false => Ok(None),
         };
-        let id = own.report.ids.map_or(data.member_id, |ids| ids.node_id);
-        let corrupt = Alarm { member_id: id, kind: AlarmType::Corrupt as u64 };
-        let is_marked =
-            id != 0 && own.small.entries(ALARM).any(|(key, _)| Alarm::decode(key) == Ok(corrupt));
-        let fault = match count {
-            _ if is_marked => "etcd has marked this node's data CORRUPT".to_owned(),
-            0 if serves && own.report.contradicts_tree => {
-                "this node's database lacks revisions".to_owned()
-            }
-            0 => return Ok(None),
-            _ => format!(
-                "this node's data differs from the {origin}'s in {}",
-                text::count(count, "record")
-            ),
+        let not_compared = |error| {
+            format!(
+                "only a sample of this node's records was compared with the {origin}'s: {error}"
+            )
         };
+        let fault = match snapshot {
+            Ok(snapshot) => self.fault_of(data, snapshot).await,
+            Err(error) => return Ok(Some(not_compared(error))),
+        };
+        if self.request.keeps_survivor {
+            return Ok(fault.unwrap_or_else(|error| Some(not_compared(error))));
+        }
+        let Some(fault) = fault? else { return Ok(None) };
         let advice = match way {
             _ if serves => {
                 "To salvage or replace it, run `holdfast recover --stop` and then this again"
@@ -183,6 +164,42 @@ impl Survey {
             self.state.revision(),
             data.revision
         )))
+    }
+
+    /// What is wrong with the records of this node's `snapshot`, or else of its files.
+    async fn fault_of(
+        &self,
+        data: &Data,
+        snapshot: Option<Arc<Salvaged>>,
+    ) -> Result<Option<String>, RecoverError> {
+        let (is_same, serves) = (data.cluster_id == self.contents.cluster_id, snapshot.is_some());
+        let (count, own) = match snapshot {
+            Some(own) => (if is_same { differences(&own, &self.state).await? } else { 0 }, own),
+            None => {
+                let dirs = self.dirs();
+                let copy = Copy::if_in_use(&dirs).await?;
+                let member = self.rescue(copy.as_ref().map_or(&dirs, |copy| &copy.dirs)).await?;
+                let count = if is_same { member.differences(&self.state).await } else { Ok(0) };
+                member.unlock();
+                (count?, member.confirmed.clone())
+            }
+        };
+        let id = own.report.ids.map_or(data.member_id, |ids| ids.node_id);
+        let corrupt = Alarm { member_id: id, kind: AlarmType::Corrupt as u64 };
+        let is_marked =
+            id != 0 && own.small.entries(ALARM).any(|(key, _)| Alarm::decode(key) == Ok(corrupt));
+        Ok(match count {
+            _ if is_marked => Some("etcd has marked this node's data CORRUPT".to_owned()),
+            0 if serves && own.report.contradicts_tree => {
+                Some("this node's database lacks revisions".to_owned())
+            }
+            0 => None,
+            _ => Some(format!(
+                "this node's data differs from the {}'s in {}",
+                self.node.prepared.origin,
+                text::count(count, "record")
+            )),
+        })
     }
 
     /// A copy of the files of a member that takes writes would be torn.

@@ -119,7 +119,7 @@ async fn backups_continue_without_key_service_with_a_recovery_key() {
     set_dates(&chain, SystemTime::now());
     std::fs::remove_file(&exported).unwrap();
     let said = site.succeed(&export).await.err;
-    assert!(said.contains("below the vault's") && !said.contains("but a fallback"), "{said}");
+    assert!(said.contains("but a fallback") && said.contains("do not prove it older"), "{said}");
 
     let dashed = recovery_key.trim_start_matches("HFKEY-");
     for form in [dashed.to_owned(), dashed.replace('-', "")] {

@@ -10,6 +10,8 @@ use std::str::FromStr;
 
 const CLOCK_AHEAD: &str = " clock_ahead_ms=";
 const FIRST_MISSING: &str = "first_missing_revision=";
+/// Some agents have recorded only how many revisions lack records.
+const MISSING_COUNT: &str = "missing_revisions=";
 const WHOLE_SNAPSHOT: &str = "whole_snapshot=";
 /// How every version records a record that the source has lost since the snapshot before.
 const VANISHED: &str = "Vanished(";
@@ -61,14 +63,15 @@ impl Facts {
     /// `alarms` without the remarks.
     #[doc(hidden)]
     pub fn plain_alarms(&self) -> impl Iterator<Item = &String> {
-        let remarks = [FIRST_MISSING, WHOLE_SNAPSHOT];
+        let remarks = [FIRST_MISSING, MISSING_COUNT, WHOLE_SNAPSHOT];
         self.alarms.iter().filter(move |alarm| !remarks.iter().any(|name| alarm.starts_with(name)))
     }
 
-    /// The lowest revision above the compaction that lacks records in the source.
+    /// The lowest revision above the compaction that may lack records in the source.
     #[doc(hidden)]
     pub fn first_missing_revision(&self) -> Option<i64> {
-        i64::try_from(self.remark(FIRST_MISSING)).ok().filter(|revision| *revision > 0)
+        let first = i64::try_from(self.remark(FIRST_MISSING)).ok().filter(|revision| *revision > 0);
+        first.or((self.remark(MISSING_COUNT) > 0).then(|| self.compact_revision.max(0) + 1))
     }
 
     /// Sets [`Facts::first_missing_revision`].
@@ -126,6 +129,13 @@ mod tests {
         assert_eq!(behind.source_version, "3.6.5 clock_ahead_ms=-7200000");
         assert_eq!(behind.etcd_version(), "3.6.5");
         assert_eq!(behind.clock_skew(), Some(Skew { ahead_ms: -7_200_000 }));
+    }
+
+    #[test]
+    fn a_count_of_missing_revisions_is_a_loss_too() {
+        let alarms = vec!["missing_revisions=5".into()];
+        let facts = Facts { alarms, compact_revision: 40, ..Facts::default() };
+        assert_eq!((facts.first_missing_revision(), facts.plain_alarms().count()), (Some(41), 0));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use super::anchor::Anchor;
 use super::audit::VANISHED_KEYS;
 use super::backup::{Snapshot, beside};
 use super::checkpoint::Checkpoint;
-use super::database::Pages;
+use super::database::{Pages, is_in_hole};
 use super::files::{Files, Link, Located, find, split_after};
 use super::writes::Ranges;
 use super::{Doubt, Remains, SalvageError};
@@ -97,8 +97,7 @@ impl History {
 
     /// Whether a hole has the revision.
     pub(super) fn has_hole_at(&self, at: Revision) -> bool {
-        let later = self.holes.partition_point(|hole| hole.end <= at);
-        self.holes.get(later).is_some_and(|hole| hole.contains(&at))
+        is_in_hole(&self.holes, at)
     }
 
     /// Adds the backup's keys that the database lacks although no entry since then names them. A

@@ -57,6 +57,12 @@ pub(super) struct Database {
     pub(super) notes: Vec<String>,
 }
 
+/// `holes` are in order, and do not overlap.
+pub(super) fn is_in_hole(holes: &[Range<Revision>], at: Revision) -> bool {
+    let later = holes.partition_point(|hole| hole.end <= at);
+    holes.get(later).is_some_and(|hole| hole.contains(&at))
+}
+
 impl Database {
     pub(super) fn read(files: &Files, place: Place, log: &Log) -> Result<Database, SalvageError> {
         let source = files.database(place);
@@ -132,8 +138,7 @@ impl Database {
 
     /// Whether the relinked tree tells which records there are at this revision.
     fn is_known_at(&self, at: Revision) -> bool {
-        let later = self.holes.partition_point(|hole| hole.end <= at);
-        at.main <= self.compacted && !self.holes.get(later).is_some_and(|hole| hole.contains(&at))
+        at.main <= self.compacted && !is_in_hole(&self.holes, at)
     }
 
     fn add_damage(&mut self, finding: impl std::fmt::Display) {
