@@ -8,7 +8,7 @@
 #   restic            compared with in `make bench`
 #   systemd-analyze   verifies the units under systemd/
 #   ip                joins the machines of tests/system/operator.rs and tests/runbooks.py
-#   openssl, pkill    used on the machines of tests/runbooks.py
+#   openssl, pkill, curl   used on the machines of tests/runbooks.py
 #   npm               fetches Azurite, the emulator of Azure's storage
 #   chromedriver      drives Chromium through the console's pages
 #   debootstrap       makes the clean Debian of tests/installing.sh
@@ -20,7 +20,7 @@ set -euo pipefail
 # Debian leaves these out for other users than root.
 PATH=$PATH:/usr/sbin:/sbin
 
-[ $# -gt 0 ] || set -- restic systemd-analyze ip openssl pkill debootstrap buildah prometheus prometheus-alertmanager \
+[ $# -gt 0 ] || set -- restic systemd-analyze ip openssl pkill curl debootstrap buildah prometheus prometheus-alertmanager \
   nft dnsmasq faketime xfs_io mkfs.ext4 npm chromedriver
 missing=()
 for program in "$@"; do

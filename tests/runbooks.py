@@ -338,17 +338,25 @@ class CorruptSurvivor(Recovery):
 
 
 class TwoSurvivorsOfFive(Recovery):
-    """Both run, and one of them serves a wrong value. The flag that chooses between them would also accept that value."""
+    """Both run. cp1 serves a wrong value, and etcd has marked cp2 as corrupt."""
 
     page, nodes, sections = "lost-quorum.md", 5, ()
+    ALARM = f"""({CLIENT}; id=$(holdfast ctl endpoint status -w fields | awk '/MemberID/ {{ print $3 }}')
+        curl -fsS --noproxy '*' --cacert $ETCDCTL_CACERT --cert $ETCDCTL_CERT --key $ETCDCTL_KEY $ETCDCTL_ENDPOINTS/v3/maintenance/alarm \\
+            -d '{{"action": "ACTIVATE", "alarm": "CORRUPT", "memberID": "'$id'"}}')"""
 
     def end(self, site):
+        second, lost, marked = site.nodes["cp2"], "--lost cp3,cp4,cp5", "has marked this node's data CORRUPT"
         site.first.succeed("systemctl stop holdfast-agent etcd; sed -i s/value-7/wrong-7/ /var/lib/etcd/member/snap/db; systemctl start etcd")
         site.first.succeed(HEALTHY % "https://10.0.0.1:2379,https://10.0.0.2:2379")
+        second.succeed(self.ALARM)
         site.stop_etcd("cp3", "cp4", "cp5")
-        lost, differs = "--lost cp3,cp4,cp5", "differs from the vault's in 1 record"
-        expect(self.refuse(site, lost, "cp2 runs without a quorum"), differs)
-        expect(site.first.succeed(f"holdfast recover --dry-run {lost} --survivor"), differs, "this node's log ends at term")
+        expect(second.succeed(f"holdfast recover --dry-run {lost} && false || test $? = 1"), marked, "cp1 runs without a quorum")
+        expect(second.succeed(f"holdfast recover --dry-run {lost} --survivor"), marked, "this node's log ends at term")
+        assert "--survivor" not in self.refuse(site, lost, "cp2 runs without a quorum")
+        second.succeed("holdfast recover --stop --yes")
+        site.first.succeed(f"holdfast recover --yes {lost},cp2")
+        site.first.succeed(VALUE)
 
 
 class DoesNotStart(Recovery):
@@ -783,7 +791,7 @@ def follow(emergency, kind, blocks, programs, done, signed):
 
 def missing():
     """What this machine lacks to play machines, or None."""
-    for program in ("setpriv", "unshare", "nsenter", "ip", "openssl", "pkill", "hostname"):
+    for program in ("setpriv", "unshare", "nsenter", "ip", "openssl", "pkill", "curl", "hostname"):
         if not shutil.which(program):
             return f"{program} is missing: run `make packages`"
     if os.getuid() != 0:

@@ -172,9 +172,10 @@ impl Survey {
         let (origin, stored) = (self.node.prepared.origin, self.contents.revision);
         let revision = member.position.revision;
         let answers = match used.holder {
+            // --survivor would also keep records that differ from the vault's.
             Holder::Member => format!(
                 "Run `holdfast recover --dry-run` there. If that sends you back here, or its log \
-                 ends no later, give --survivor here ({})",
+                 ends no later, {STOP} ({})",
                 self.log_end()
             ),
             _ if revision < stored => format!(
@@ -196,7 +197,10 @@ impl Survey {
             Some((term @ 1.., index)) => {
                 format!("this node's log ends at term {term}, index {index}")
             }
-            _ => "the end of this node's log cannot be read".to_owned(),
+            _ if self.damage.is_some() => "the end of this node's log cannot be read".to_owned(),
+            _ => "to see where this node's log ends, run `holdfast recover --stop` here and then \
+                  this again"
+                .to_owned(),
         }
     }
 
