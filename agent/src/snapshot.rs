@@ -50,7 +50,7 @@ use holdfast_vault::proto::CatalogueEntry;
 use holdfast_vault::snapshot::{SnapshotError, SnapshotOptions};
 use holdfast_vault::vault::Vault;
 use plan::{LogState, Plan, Reading, Situation};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -70,6 +70,8 @@ pub struct Round<'a> {
     state: AgentState,
     /// `--take-over`.
     pub(crate) takes_over: bool,
+    /// Whether it has stored a state that had all which a quorum had confirmed.
+    pub(crate) has_stored_confirmed: Cell<bool>,
 }
 
 /// The report of a completed round.
@@ -118,7 +120,17 @@ impl<'a> Round<'a> {
         now_ms: i64,
     ) -> Round<'a> {
         let (config, metrics) = (&*context.config, &context.metrics);
-        Round { context, config, metrics, link, checksums, now_ms, state, takes_over: false }
+        Round {
+            context,
+            config,
+            metrics,
+            link,
+            checksums,
+            now_ms,
+            state,
+            takes_over: false,
+            has_stored_confirmed: Cell::default(),
+        }
     }
 
     fn plan(&self, has_left_log: bool, has_incident: bool) -> Plan {

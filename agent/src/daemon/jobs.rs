@@ -13,6 +13,7 @@ mod prune;
 mod reliefs;
 mod round;
 mod standby;
+mod superseded;
 mod unverified;
 
 use super::drill::Drill;

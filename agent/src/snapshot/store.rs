@@ -78,6 +78,7 @@ impl Round<'_> {
         let mut warnings = Vec::from_iter(v2::warning(v2_keys, &state.round_warnings));
         warnings.extend((!taken.linearizable).then(|| NO_QUORUM.to_owned()));
         warnings.extend(too_old_warning(&taken.choice.status.version));
+        self.has_stored_confirmed.set(taken.reached && summary.is_some());
         let report = RoundReport {
             entry,
             stored: summary.is_some(),

@@ -4,14 +4,15 @@
 mod fallback;
 
 use super::VaultPlace;
+use fallback::Fallbacks;
 use futures::future::join_all;
 use holdfast_policies::choice::{self, Candidate, Holder, Position, Quality, Timeline};
 use holdfast_restore::candidates::{DefaultState, find_default_state};
 use holdfast_restore::text;
 use holdfast_vault::format::ClusterId;
 use holdfast_vault::proto::Commit;
-use holdfast_vault::relief::reliefs;
-use holdfast_vault::{Vault, VaultError, VaultOptions};
+use holdfast_vault::relief::superseded::{MarkedRelief, marked_reliefs};
+use holdfast_vault::{StoreError, Vault, VaultError, VaultOptions};
 use std::error::Error;
 use std::time::Duration;
 
@@ -69,13 +70,18 @@ pub async fn collect<E>(
     spooled: impl Future<Output = Option<i64>>,
 ) -> Result<Collected, E> {
     let copies = join_all(places.others.iter().map(|store| of_copy(vault, store, places.timeout)));
-    let (state, copies, chains, spooled) =
-        futures::join!(own, copies, reliefs(vault.store()), spooled);
+    let chains = marked_reliefs(vault.store(), vault.access().cluster());
+    let (state, copies, chains, spooled) = futures::join!(own, copies, chains, spooled);
     let state = state?;
-    let fallbacks =
-        fallback::candidates(vault, places, chains, state.candidate.position.revision).await;
     let mut all = vec![state.candidate.clone()];
-    all.extend(state.incomplete.clone().into_iter().chain(copies).chain(fallbacks));
+    all.extend(state.incomplete.clone());
+    let (store, timeout, snapshot) = (places.own, places.timeout, state.selected.number);
+    let own = Fallbacks { store, is_other: false, timeout, snapshot, used: &state };
+    all.extend(own.candidates(chains).await);
+    for (store, OtherStore { candidate, snapshot, chains }) in places.others.iter().zip(copies) {
+        all.push(candidate);
+        all.extend(Fallbacks { store, is_other: true, snapshot, ..own }.candidates(chains).await);
+    }
     all.extend(spooled.map(|revision| {
         let mut spool = Candidate::new(Holder::Spool, "", Position::new(revision, 0));
         spool.text = format!(
@@ -125,8 +131,16 @@ fn offered(holder: Holder, state: &DefaultState) -> (Candidate, String) {
     (candidate, format!("has a newer state, revision {revision} of {}", text::time(state.time_ms)))
 }
 
+/// What another store with the same vault holds.
+struct OtherStore {
+    candidate: Candidate,
+    /// The snapshot of its default state.
+    snapshot: u64,
+    chains: Result<Vec<MarkedRelief>, StoreError>,
+}
+
 #[holdfast_vault::boxed(?Send)]
-async fn of_copy(vault: &Vault, store: &VaultPlace, timeout: Duration) -> Candidate {
+async fn of_copy(vault: &Vault, store: &VaultPlace, timeout: Duration) -> OtherStore {
     let (address, role) =
         (&store.address, if store.store_number == 0 { "vault" } else { "replica" });
     let (copy, state) = match read(store, vault.access().cluster(), timeout).await {
@@ -134,13 +148,16 @@ async fn of_copy(vault: &Vault, store: &VaultPlace, timeout: Duration) -> Candid
         Err(error) => {
             let text =
                 format!("the {role} {address} may have a newer state, but cannot be read: {error}");
-            return unknown(Holder::Replica, &address.to_string(), Quality::Unreachable, text);
+            let candidate =
+                unknown(Holder::Replica, &address.to_string(), Quality::Unreachable, text);
+            return OtherStore { candidate, snapshot: 0, chains: Ok(Vec::new()) };
         }
     };
     let (mut candidate, newer) = offered(Holder::Replica, &state);
     candidate.text = format!("the {role} {address} {newer}: choose it with --from");
     candidate.timeline = timeline_of(copy.head(), vault.head());
-    candidate
+    let chains = marked_reliefs(copy.store(), copy.access().cluster()).await;
+    OtherStore { candidate, snapshot: state.selected.number, chains }
 }
 
 /// A copy that has become the vault for a while has commits of its own, so their numbers tell

@@ -40,6 +40,27 @@ fn set_dates(chain: &Path, date: SystemTime) {
     }
 }
 
+/// The vault goes on after a fallback chain. The chain's dates decide nothing.
+async fn assert_only_a_mark_supersedes(site: &Site, etcd: &Etcd, chain: &Path) {
+    contents::put(&etcd.client(), (120..125).map(|index| object(31, index, 1)), 1).await.unwrap();
+    site.back_up().await;
+    let export = async |name: &str| {
+        let file = site.path(name).display().to_string();
+        site.succeed(&site.on_vault(&["vault", "export", "--to", &file])).await.err
+    };
+    set_dates(chain, SystemTime::now());
+    let said = export("marked.db").await;
+    assert!(!said.contains("but a fallback"), "{said}");
+
+    let mark = format!("{}-", chain.file_name().unwrap().display());
+    for path in files(&site.path("vault/relief"), &mark).keys() {
+        std::fs::remove_file(path).unwrap();
+    }
+    set_dates(chain, SystemTime::UNIX_EPOCH);
+    let said = export("unmarked.db").await;
+    assert!(said.contains("but a fallback") && said.contains("no agent has confirmed"), "{said}");
+}
+
 #[tokio::test]
 #[ignore = "needs a KMS plugin"]
 async fn backups_continue_without_key_service_with_a_recovery_key() {
@@ -113,13 +134,7 @@ async fn backups_continue_without_key_service_with_a_recovery_key() {
     drop(agent);
     site.succeed(&site.on_vault(&["vault", "check", "--level", "2", "--cluster", &relief])).await;
 
-    // The vault goes on, and a copy gives the fallback chain the latest dates in the store.
-    contents::put(&etcd.client(), (120..125).map(|index| object(31, index, 1)), 1).await.unwrap();
-    site.back_up().await;
-    set_dates(&chain, SystemTime::now());
-    std::fs::remove_file(&exported).unwrap();
-    let said = site.succeed(&export).await.err;
-    assert!(said.contains("but a fallback") && said.contains("do not prove it older"), "{said}");
+    assert_only_a_mark_supersedes(&site, &etcd, &chain).await;
 
     let dashed = recovery_key.trim_start_matches("HFKEY-");
     for form in [dashed.to_owned(), dashed.replace('-', "")] {

@@ -12,6 +12,9 @@
 //! A relief chain is never taken for the cluster's own chain. Without a recovery key no relief
 //! chain is begun.
 
+#[doc(hidden)]
+pub mod superseded;
+
 use crate::chain::access::AccessError;
 use crate::chain::{ChainError, newest_listed};
 use crate::data::vault::Vault;
@@ -82,10 +85,14 @@ impl Relief {
         Some(Relief { cluster: cluster.parse().ok()?, stands_for: stands_for.parse().ok()? })
     }
 
+    fn name(self) -> String {
+        format!("{RELIEFS}/{}/{}", self.stands_for, self.cluster)
+    }
+
     /// Writes its name. That comes first, so that an unfinished relief chain is never taken for a
     /// second cluster of the vault.
     pub(crate) async fn mark(self, store: &Store) -> Result<(), StoreError> {
-        let name = format!("{RELIEFS}/{}/{}", self.stands_for, self.cluster);
+        let name = self.name();
         if store.exists(&name).await? {
             return Ok(());
         }

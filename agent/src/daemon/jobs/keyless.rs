@@ -36,6 +36,8 @@ pub(super) struct Keyless {
     pub(super) wait: Option<Wait>,
     /// Relief chains of earlier processes.
     pub(super) earlier: ReliefChains,
+    /// When a listing has last found every relief chain marked as superseded.
+    pub(super) all_marked_ms: Option<i64>,
 }
 
 impl Worker {

@@ -1,6 +1,7 @@
 //! The backup round as a job: runs it, with or without the key service, and records the result in
 //! the metrics, the log and the state.
 
+use super::superseded::mark_superseded;
 use super::{JobResult, RoundRequest, Worker};
 use crate::config::sandbox;
 use crate::daemon::cycle::{Ending, Job};
@@ -89,7 +90,12 @@ impl Worker {
         let vault = vault.as_mut().expect("the vault was opened above");
         let mut round = Round::new(context, link, checksums, state, now_ms);
         round.takes_over = *request == Some(RoundRequest::TakeOver);
+        let unmarked = keyless.list_unmarked(vault, now_ms).await;
         let mut report = run_or_store_waiting(&round, vault, keyless.waiting.as_ref()).await?;
+        // A stream that has waited may be older than a fallback chain.
+        if round.has_stored_confirmed.get() && keyless.waiting.is_none() {
+            mark_superseded(vault, &unmarked, report.entry.number).await;
+        }
         report.warnings.extend(context.config.window_problem(vault).map(str::to_owned));
         keyless.waiting = None;
         context.metrics.waiting.set(0.0);
