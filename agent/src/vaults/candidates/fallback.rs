@@ -73,7 +73,7 @@ impl Fallbacks<'_> {
         let (mut candidate, newer) = offered(Holder::FallbackChain, &state);
         let (revision, used) = (candidate.position.revision, self.used.candidate.position.revision);
         candidate.text = format!("a fallback chain {newer}: {advice}");
-        if revision < used {
+        if revision <= used {
             candidate.timeline = Timeline::Later;
             candidate.text = format!(
                 "a fallback chain has revision {revision} of {}, and no agent has confirmed that \
