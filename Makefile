@@ -8,6 +8,8 @@
 #   make check-all   the same with all slow stages, and every test on both servers
 #   make api     fails if a program written against a release no longer compiles; `make test` and CI compile it too
 #   make lint    rustfmt, clippy, and cargo-deny on licences, bans and sources
+#   make release   tarballs, Debian packages, RPMs and an image for amd64 and arm64, in target/releases; see etc/packages/all.sh
+#   make check-release   installs and uses those files, the ones for arm64 under qemu; needs root. EARLIER=FILE.deb: also upgrades that
 #   make deb     the Debian package, in target/packages; runs on glibc 2.28 and later
 #   make image   the container image, in target/packages/holdfast.tar; as root, with Debian's buildah
 #   make peers   builds upstream's programs that judge us (cached by version)
@@ -40,7 +42,7 @@ TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 
 .PHONY: demo check peers packages lint test kills check-kube races differ fuzz bench conformance \
 	robustness format monitoring runbooks installing deb image development-binary faults soak check-all test-upstream \
-	lifecycle upgrade recovery reference revert salvage appliance one api
+	lifecycle upgrade recovery reference revert salvage appliance one api release check-release
 
 # Naming the workspace and a test chooses the features of `make test`, so that nothing is compiled twice.
 BUILD := $(CARGO) build --workspace --locked --test tidy --bin holdfast
@@ -113,6 +115,13 @@ upgrade:
 	git archive $(or $(FROM),2dcb2fdb) | tar -x -C $(RELEASE)
 	cd $(RELEASE) && $(CARGO) build --locked --bin holdfast --target-dir target
 	HOLDFAST_RELEASED=$(RELEASE)/target/debug/holdfast $(SYSTEM_TEST) rolling_upgrade_with agents_of_two_versions
+
+release:
+	etc/packages/all.sh $(TARGET)/releases
+
+check-release:
+	tests/packages.sh rpm cpio qemu-aarch64-static file
+	tests/release.sh $$(ls -dt $(TARGET)/releases/[0-9]* | head -n 1) $(EARLIER)
 
 deb:
 	etc/packages/release.sh $(TARGET)/packages

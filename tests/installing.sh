@@ -116,9 +116,9 @@ END
 
 chart() {
   say "checking the charts"
-  "$helm" lint --strict etc/helm/holdfast --set config.vault.url=s3://backups/prod
+  "$helm" lint --strict etc/helm/holdfast --set config.vault.url=s3://backups/prod,image.repository=holdfast
   HELM=$helm HOLDFAST_BIN=$binary python3 tests/installing/chart.py
-  "$helm" lint --strict etc/helm/holdfast-etcd --set config.vault.url=s3://backups/shop
+  "$helm" lint --strict etc/helm/holdfast-etcd --set config.vault.url=s3://backups/shop,image.repository=holdfast
   HELM=$helm HOLDFAST_BIN=$binary python3 -B tests/installing/etcd_chart.py
 }
 

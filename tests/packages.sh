@@ -32,6 +32,7 @@ for program in "$@"; do
     dnsmasq) missing+=(dnsmasq-base) ;;
     xfs_io) missing+=(xfsprogs) ;;
     mkfs.ext4) missing+=(e2fsprogs) ;;
+    qemu-aarch64-static) missing+=(qemu-user-static) ;;
     pkill) missing+=(procps) ;;
     systemd-analyze) missing+=(systemd) ;;
     *) missing+=("$program") ;;

@@ -13,7 +13,7 @@
 name: holdfast
 
 x-container: &container
-  image: ${HOLDFAST_IMAGE:-holdfast:0.1.0}
+  image: ${HOLDFAST_IMAGE:-holdfast:0.2.0}
   # This user owns /data and /vault in the image, and a new named volume takes that owner. If you
   # mount a folder of the host there instead, run `chown 65532:65532` on it.
   user: "65532:65532"

@@ -23,7 +23,7 @@ spec:
   terminationGracePeriodSeconds: 90
   containers:
     - name: agent
-      image: holdfast:0.1.0
+      image: holdfast:0.2.0
       imagePullPolicy: IfNotPresent
       args: [agent]
       securityContext:

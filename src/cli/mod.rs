@@ -64,7 +64,7 @@ use std::process::ExitCode;
 
 /// Backup, restore and disaster recovery for etcd and the Kubernetes control planes in it.
 #[derive(Parser)]
-#[command(name = "holdfast", version, about, propagate_version = true)]
+#[command(name = "holdfast", version = env!("HOLDFAST_BUILD"), about, propagate_version = true)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) log: logging::LogArguments,

@@ -28,9 +28,10 @@ class Refused(Exception):
     """Helm's error."""
 
 
-def template(chart, *flags, values=""):
+def template(chart, *flags, values="", image="holdfast"):
     # A helm that is built from its module assumes Kubernetes 1.20.
     command = [HELM, "template", "backups", chart, "--kube-version", "1.34.0", *flags]
+    command += ["--set", f"image.repository={image}"] * bool(image)
     done = subprocess.run(command, input=values, capture_output=True, text=True, check=False)
     if done.returncode:
         raise Refused(done.stderr)
@@ -120,7 +121,7 @@ class Chart(unittest.TestCase):
         reused = self.copy_of_chart()
         shutil.copy(RELEASED / "values.yaml", reused)
         for page in ROOT / "docs/guide/kubernetes.md", CHART / "values.yaml":
-            text = page.read_text().replace("\\\n", "")
+            text = re.sub(r"\\\n#?", "", page.read_text())
             flags = shlex.split(re.search(r"helm install \S+ \S+ (--.*)", text)[1])
             for chart in CHART, reused:
                 release = Release(*flags, chart=chart)
@@ -254,6 +255,11 @@ class Chart(unittest.TestCase):
         self.assertEqual(release.pod["volumes"], plain.pod["volumes"] + volumes)
         self.assertEqual(release.agent["volumeMounts"], plain.agent["volumeMounts"] + mounts)
 
+    def test_both_charts_ask_for_an_image(self):
+        for chart in CHART, CHART.with_name("holdfast-etcd"):
+            with self.assertRaisesRegex(Refused, "set image.repository: no registry has"):
+                template(chart, "--set", "config.vault.url=s3://backups/prod", image="")
+
     def test_command_of_the_notes_makes_a_vault(self):
         # `helm template` leaves the notes out.
         chart = self.copy_of_chart()
@@ -285,7 +291,8 @@ class Chart(unittest.TestCase):
         for values, chart in ({}, reused), (changed, reused), (changed, CHART):
             old = Release(chart=RELEASED, **values)
             new = Release("-f", RELEASED / "values.yaml", chart=chart, **values)
-            # The intended differences: the port's name, `Exists`, and the default of dnsPolicy.
+            # The intended differences: version, port's name, `Exists`, and default of dnsPolicy.
+            old.agent["image"] = old.agent["image"].replace("0.1.0", new.agent["image"][9:])
             del new.agent["ports"]
             [term] = new.pod.pop("affinity")["nodeAffinity"][REQUIRED]["nodeSelectorTerms"]
             for one in term["matchExpressions"]:

@@ -109,7 +109,7 @@ class Release:
 
     def install_line(self, flags: str = "") -> str:
         vault = f"config.vault.url=s3://backups/{self.name}"
-        return f"helm install {self.name} etc/helm/holdfast-etcd --set {vault} {flags}"
+        return f"helm install {self.name} etc/helm/holdfast-etcd --set {vault},image.repository=holdfast {flags}"
 
     def upgrade_line(self, flags: str) -> str:
         return f"helm upgrade {self.name} etc/helm/holdfast-etcd --reuse-values {flags}"

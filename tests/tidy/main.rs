@@ -11,6 +11,7 @@ mod imports;
 mod layers;
 mod semantics;
 mod source;
+mod version;
 
 use source::{Source, repository, sources};
 

@@ -1,6 +1,7 @@
 # To install:
 #   kubectl create secret generic holdfast-keys --from-file=encryption.yaml --from-file=agent.env
-#   helm install etcd etc/helm/holdfast-etcd --set config.vault.url=s3://backups/shop
+#   helm install etcd etc/helm/holdfast-etcd --set config.vault.url=s3://backups/shop \
+#     --set image.repository=registry.example.com/holdfast
 #
 # Below, NAME is the release's name, followed by `-etcd` unless it contains that word.
 
@@ -99,7 +100,7 @@ serviceAccount:
   name: ""
 
 image:
-  repository: holdfast            # `make image` builds it; push it to a registry of yours
+  repository: ""                  # required: the registry to which you have pushed the image
   tag: ""                         # the chart's appVersion
   pullPolicy: IfNotPresent
   pullSecrets: []

@@ -2,6 +2,6 @@ apiVersion: v2
 name: holdfast
 description: The Holdfast agent beside each control-plane node's etcd
 type: application
-version: 0.2.0
-appVersion: "0.1.0"
+version: 0.3.0
+appVersion: "0.2.0"
 kubeVersion: ">=1.25.0-0"

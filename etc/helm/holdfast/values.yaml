@@ -1,5 +1,6 @@
 # To install, after you have made the Secrets below:
-#   helm install backups etc/helm/holdfast --set config.vault.url=s3://backups/prod --set controlPlane.enabled=true
+#   helm install backups etc/helm/holdfast --set config.vault.url=s3://backups/prod --set controlPlane.enabled=true \
+#     --set image.repository=registry.example.com/holdfast
 # The second value stores the files without which a backup brings no cluster back on new machines.
 
 # The agent's configuration, as in etc/agent.yaml; what stands here is written into agent.yaml as it is. Paths below
@@ -75,7 +76,7 @@ serviceAccount:
 dnsPolicy: ""
 
 image:
-  repository: holdfast                       # `make image` builds it; push it to a registry of yours
+  repository: ""                             # required: the registry to which you have pushed the image
   tag: ""                                    # the chart's appVersion
   pullPolicy: IfNotPresent
   pullSecrets: []

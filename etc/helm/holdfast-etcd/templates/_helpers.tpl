@@ -151,7 +151,7 @@ tolerations:
 
 {{/* The same for their containers. */}}
 {{- define "holdfast-etcd.container" -}}
-image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+image: "{{ required `set image.repository: no registry has this image, so push it to one of yours, as docs/guide/install.md shows` .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext:
