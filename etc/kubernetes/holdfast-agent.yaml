@@ -1,8 +1,8 @@
 # The agent as a static pod beside kubeadm's etcd: it runs also while the API server is down.
 #
 # Before: agent.yaml, encryption.yaml and, for S3, agent.env in /etc/holdfast as for the systemd unit, with
-# `listen: 127.0.0.1:9979` in the first, and the image on the node (`make image`, then
-# `ctr -n k8s.io images import holdfast.tar`). Then copy this file to /etc/kubernetes/manifests.
+# `listen: 127.0.0.1:9979` in the first, and the image on the node (`make release`, then
+# `ctr -n k8s.io images import holdfast-*.oci.tar`). Then copy this file to /etc/kubernetes/manifests.
 apiVersion: v1
 kind: Pod
 metadata:

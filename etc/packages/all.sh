@@ -48,7 +48,7 @@ mkdir "$built/all"
 for architecture in amd64 arm64; do
   etc/packages/tarball.sh "$built/$architecture"
   etc/packages/debian/build.sh "$built/$architecture"
-  PATH=$PATH:$rpm/bin etc/packages/rpm.sh "$built/$architecture"
+  PATH=$rpm/bin:$PATH etc/packages/rpm.sh "$built/$architecture"
   mv "$built/$architecture"/*.{tar.gz,deb,rpm} "$built/all"
   "$cyclonedx/bin/cargo-cyclonedx" cyclonedx --format json --spec-version 1.5 --no-build-deps \
     --target "${machines[$architecture]}-unknown-linux-gnu"

@@ -24,7 +24,7 @@ cat >"$work/holdfast.spec" <<END
 %global _binary_payload w6.xzdio
 %global _buildhost localhost
 %global use_source_date_epoch_as_buildtime 1
-%global clamp_mtime_to_source_date_epoch 1
+%global build_mtime_policy clamp_to_source_date_epoch
 %global source_date_epoch_from_changelog 0
 
 Name: holdfast

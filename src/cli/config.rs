@@ -80,7 +80,7 @@ fn print(file: &str, findings: &[Finding], runner: &Runner, connected: bool) {
             Verdict::Warn => "warn",
             Verdict::Fail => "FAIL",
         };
-        table.add_row([&finding.check, verdict, &finding.detail, &finding.advice]);
+        table.add_row([finding.check.as_str(), verdict, &finding.detail, &finding.advice]);
     }
     outln!("{file}\n{table}");
     outln!("{runner}");
