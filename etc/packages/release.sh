@@ -32,6 +32,8 @@ for prefix in "${CARGO_HOME:-$HOME/.cargo}=/cargo" "$tools=/tools" "$(pwd -P)=/h
   rust_flags+=("--remap-path-prefix=$prefix")
   c_flags+=("'-ffile-prefix-map=$prefix'")
 done
+# mimalloc contains the date of its build. With the commit's date, each commit would compile the C libraries again.
+export SOURCE_DATE_EPOCH=0
 CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f' && echo "${rust_flags[*]}") CFLAGS="${c_flags[*]}" CC_SHELL_ESCAPED_FLAGS=1 \
   PATH="$zig/bin:$PATH" cargo zigbuild --profile dist --locked -p holdfast --bin holdfast --target "$target.$GLIBC"
 etc/packages/strip.sh "$built/$target/dist/holdfast" "$out"
