@@ -30,7 +30,7 @@ pub enum Holder {
     IncompleteSnapshot,
     /// Another store with the same vault.
     Replica,
-    /// A chain that was written while the KMS was away.
+    /// A chain that was written while the KMS was away, and that no agent has found superseded.
     FallbackChain,
     /// The part of the log that an agent has not uploaded.
     Spool,
@@ -154,6 +154,8 @@ impl Candidate {
             bound.raft_index > reach.raft_index && !(is_member && reach.revision > bound.revision);
         match (self.timeline, self.quality) {
             (Timeline::Abandoned, _) | (_, Quality::Unreachable) => false,
+            // Only its records tell whether a state with a higher revision continues it.
+            _ if self.holder == Holder::FallbackChain => true,
             _ if self == chosen && self.quality != Quality::Exact => true,
             (timeline, _) if timeline > chosen.timeline => true,
             (timeline, _) if timeline < chosen.timeline => bound.revision > reach.revision,

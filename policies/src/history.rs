@@ -5,6 +5,8 @@
 //! So a source that differs is judged by how many of the base's keys stem from the past that both
 //! share. That number does not grow, however long the source runs.
 
+#[doc(hidden)]
+pub mod descent;
 mod sample;
 
 pub use sample::{MARKS, Sample, Version, Versions};

@@ -139,7 +139,7 @@ async fn replaced_history_is_detected_from_changes() {
     assert_restores(&site, &etcd, "parted").await;
 }
 
-fn copy_folder(from: &std::path::Path, to: &std::path::Path) {
+pub(crate) fn copy_folder(from: &std::path::Path, to: &std::path::Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();

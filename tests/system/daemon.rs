@@ -9,6 +9,7 @@ mod continuation;
 mod delegated_checks;
 mod deletions;
 mod drills;
+mod fallback_histories;
 mod faults;
 mod handover;
 mod health;

@@ -10,10 +10,11 @@ mod drill;
 mod keyless;
 mod pack;
 mod prune;
-mod reliefs;
+mod relief_check;
+mod relief_descent;
+mod relief_pause;
 mod round;
 mod standby;
-mod superseded;
 mod unverified;
 
 use super::drill::Drill;

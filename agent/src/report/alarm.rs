@@ -14,7 +14,8 @@ pub enum AlarmId {
     CorruptCluster,
     /// A member's database is damaged.
     DamagedMember,
-    /// The cluster's history differs from the one in the vault; a new lineage began.
+    /// The cluster's history differs from the one in the vault, so a new lineage began; or it may
+    /// differ from that of a relief chain.
     NewLineage,
     /// Something is wrong with the records that were compared or stored.
     SnapshotFinding,

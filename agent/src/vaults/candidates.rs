@@ -1,7 +1,7 @@
 //! Collects what the stores offer to [`holdfast_policies::choice`]: the vault, its replicas, its
 //! fallback chains, and the spool of this machine's agent.
 
-mod fallback;
+pub(crate) mod fallback;
 
 use super::VaultPlace;
 use fallback::Fallbacks;
@@ -12,9 +12,10 @@ use holdfast_restore::text;
 use holdfast_vault::format::ClusterId;
 use holdfast_vault::proto::Commit;
 use holdfast_vault::relief::superseded::{MarkedRelief, marked_reliefs};
-use holdfast_vault::{StoreError, Vault, VaultError, VaultOptions};
+use holdfast_vault::{Vault, VaultError, VaultOptions};
 use std::error::Error;
 use std::time::Duration;
+use tokio::time::Instant;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -75,13 +76,20 @@ pub async fn collect<E>(
     let state = state?;
     let mut all = vec![state.candidate.clone()];
     all.extend(state.incomplete.clone());
-    let (store, timeout, snapshot) = (places.own, places.timeout, state.selected.number);
-    let own = Fallbacks { store, is_other: false, timeout, snapshot, used: &state };
-    all.extend(own.candidates(chains).await);
-    for (store, OtherStore { candidate, snapshot, chains }) in places.others.iter().zip(copies) {
+    let own = Fallbacks {
+        place: places.own,
+        is_other: false,
+        deadline: Instant::now() + places.timeout,
+        snapshot: state.selected.number,
+        revision: state.candidate.position.revision,
+    };
+    let mut listings = vec![(own, chains.map_err(Failure::from))];
+    for (place, OtherStore { candidate, snapshot, chains }) in places.others.iter().zip(copies) {
         all.push(candidate);
-        all.extend(Fallbacks { store, is_other: true, snapshot, ..own }.candidates(chains).await);
+        listings.push((Fallbacks { place, is_other: true, snapshot, ..own }, chains));
     }
+    let fallbacks = listings.into_iter().map(|(store, chains)| store.candidates(chains));
+    all.extend(join_all(fallbacks).await.into_iter().flatten());
     all.extend(spooled.map(|revision| {
         let mut spool = Candidate::new(Holder::Spool, "", Position::new(revision, 0));
         spool.text = format!(
@@ -109,17 +117,11 @@ pub async fn open_in(store: &VaultPlace, cluster: ClusterId) -> Result<Vault, Fa
     }
 }
 
-async fn read(
-    store: &VaultPlace,
-    cluster: ClusterId,
-    timeout: Duration,
-) -> Result<(Vault, DefaultState), Failure> {
-    let reading = async {
-        let vault = open_in(store, cluster).await?;
-        let state = find_default_state(&vault).await?;
-        Ok((vault, state))
-    };
-    let read = tokio::time::timeout(timeout, reading).await;
+async fn by_deadline<T>(
+    deadline: Instant,
+    reading: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let read = tokio::time::timeout_at(deadline, reading).await;
     read.unwrap_or_else(|_| Err("it did not answer in time".into()))
 }
 
@@ -134,29 +136,40 @@ fn offered(holder: Holder, state: &DefaultState) -> (Candidate, String) {
 /// What another store with the same vault holds.
 struct OtherStore {
     candidate: Candidate,
-    /// The snapshot of its default state.
+    /// The snapshot of its default state; 0: that cannot be read.
     snapshot: u64,
-    chains: Result<Vec<MarkedRelief>, StoreError>,
+    chains: Result<Vec<MarkedRelief>, Failure>,
 }
 
 #[holdfast_vault::boxed(?Send)]
 async fn of_copy(vault: &Vault, store: &VaultPlace, timeout: Duration) -> OtherStore {
     let (address, role) =
         (&store.address, if store.store_number == 0 { "vault" } else { "replica" });
-    let (copy, state) = match read(store, vault.access().cluster(), timeout).await {
+    let cluster = vault.access().cluster();
+    let deadline = Instant::now() + timeout;
+    let reading = by_deadline(deadline, async {
+        let copy = open_in(store, cluster).await?;
+        let state = find_default_state(&copy).await?;
+        Ok((copy, state))
+    });
+    // Fallback chains open without the store's own chain.
+    let listing =
+        by_deadline(deadline, async { Ok(marked_reliefs(&store.store(false)?, cluster).await?) });
+    let (read, chains) = futures::join!(reading, listing);
+    let (copy, state) = match read {
         Ok(read) => read,
         Err(error) => {
             let text =
                 format!("the {role} {address} may have a newer state, but cannot be read: {error}");
             let candidate =
                 unknown(Holder::Replica, &address.to_string(), Quality::Unreachable, text);
-            return OtherStore { candidate, snapshot: 0, chains: Ok(Vec::new()) };
+            // One warning is enough for a store that gives no answer at all.
+            return OtherStore { candidate, snapshot: 0, chains: Ok(chains.unwrap_or_default()) };
         }
     };
     let (mut candidate, newer) = offered(Holder::Replica, &state);
     candidate.text = format!("the {role} {address} {newer}: choose it with --from");
     candidate.timeline = timeline_of(copy.head(), vault.head());
-    let chains = marked_reliefs(copy.store(), copy.access().cluster()).await;
     OtherStore { candidate, snapshot: state.selected.number, chains }
 }
 

@@ -29,7 +29,7 @@ impl Version {
     }
 }
 
-fn digest(content: impl Hash) -> u64 {
+pub(super) fn digest(content: impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::new().hash_one(content)
 }
 

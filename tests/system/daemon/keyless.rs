@@ -31,8 +31,23 @@ fn word(output: &str, mark: &str) -> String {
     found.unwrap_or_else(|| panic!("no {mark} in\n{output}")).to_owned()
 }
 
+/// Creates the vault. Gives its recovery key, which is also in the file `paper`.
+pub(super) fn init_with_recovery_key(site: &Site) -> String {
+    let keys = site.keys().display().to_string();
+    let made = ["vault", "init", site.url(), "--keys", &keys, "--recovery"];
+    // This output is the only place for the recovery key, so it is not recorded.
+    let made = site.command(&made).output().unwrap();
+    assert!(made.status.success(), "{made:?}");
+    site.record_output(&String::from_utf8_lossy(&made.stderr));
+    let made = String::from_utf8(made.stdout).unwrap();
+    let (recovery_key, public) = (word(&made, "HFKEY-"), word(&made, "HFPUB-"));
+    std::fs::write(site.path("paper"), recovery_key.to_lowercase()).unwrap();
+    configure(site, QUICK, &format!("  recoveryRecipient: {public}\n"));
+    recovery_key
+}
+
 /// Gives all objects of a chain this date in the store.
-fn set_dates(chain: &Path, date: SystemTime) {
+pub(super) fn set_dates(chain: &Path, date: SystemTime) {
     for path in files(chain, "").keys() {
         // The agent may have renamed an upload meanwhile.
         let Ok(file) = std::fs::File::open(path) else { continue };
@@ -66,16 +81,7 @@ async fn assert_only_a_mark_supersedes(site: &Site, etcd: &Etcd, chain: &Path) {
 async fn backups_continue_without_key_service_with_a_recovery_key() {
     let mut plugin = KeyPlugin::start();
     let (etcd, site) = vault_of(&plugin).await;
-    let keys = site.keys().display().to_string();
-    let made = ["vault", "init", site.url(), "--keys", &keys, "--recovery"];
-    // This output is the only place for the recovery key, so it is not recorded.
-    let made = site.command(&made).output().unwrap();
-    assert!(made.status.success(), "{made:?}");
-    site.record_output(&String::from_utf8_lossy(&made.stderr));
-    let made = String::from_utf8(made.stdout).unwrap();
-    let (recovery_key, public) = (word(&made, "HFKEY-"), word(&made, "HFPUB-"));
-    std::fs::write(site.path("paper"), recovery_key.to_lowercase()).unwrap();
-    configure(&site, QUICK, &format!("  recoveryRecipient: {public}\n"));
+    let recovery_key = init_with_recovery_key(&site);
     site.back_up().await;
     contents::put(&etcd.client(), (100..120).map(|index| object(31, index, 1)), 1).await.unwrap();
     let expected = contents::read(&etcd.client()).await.unwrap();

@@ -10,7 +10,8 @@
 //!
 //! Both are an alarm while they last.
 
-use super::reliefs::{ReliefChains, Wait};
+use super::relief_check::{LaterRound, Listing, ReliefChains};
+use super::relief_pause::Wait;
 use super::round::run_or_store_waiting;
 use super::{JobResult, Worker};
 use crate::context::Context;
@@ -36,8 +37,6 @@ pub(super) struct Keyless {
     pub(super) wait: Option<Wait>,
     /// Relief chains of earlier processes.
     pub(super) earlier: ReliefChains,
-    /// When a listing has last found every relief chain marked as superseded.
-    pub(super) all_marked_ms: Option<i64>,
 }
 
 impl Worker {
@@ -49,7 +48,9 @@ impl Worker {
             Err(error) => Some(error.to_string()),
             Ok(_) => {
                 let missing = self.rewrap_open_vaults().await;
-                let locked = self.check_relief_chains(SystemClock.now_ms()).await;
+                let listing = self.list_relief_chains(SystemClock.now_ms()).await;
+                self.check_relief_chains(listing, None).await;
+                let locked = self.keyless.earlier.alarm();
                 let error = missing.first().map(|alarm| alarm.text.clone());
                 let is_about_wraps =
                     |id| matches!(id, AlarmId::RecoveryKeyOnly | AlarmId::LockedReliefChains);
@@ -69,6 +70,21 @@ impl Worker {
         }
         let ending = if error.is_none() { Ending::Done } else { Ending::Failed };
         JobResult { job: Job::Rewrap, ending, report: None, error }
+    }
+
+    pub(super) async fn list_relief_chains(&mut self, now_ms: i64) -> Option<Listing> {
+        self.keyless.earlier.list(self.vault.as_mut()?, now_ms).await
+    }
+
+    pub(super) async fn check_relief_chains(
+        &mut self,
+        listing: Option<Listing>,
+        round: Option<LaterRound<'_>>,
+    ) {
+        let Keyless { earlier, relief, .. } = &mut self.keyless;
+        if let Some((vault, listing)) = self.vault.as_mut().zip(listing) {
+            earlier.check(&self.context, (vault, relief.as_ref()), listing, round).await;
+        }
     }
 
     /// Adds missing wraps in the vault and the relief chain of this process; gives an alarm for
@@ -174,7 +190,7 @@ impl Worker {
             );
             report.alarms.push(Alarm::new(AlarmId::RecoveryKeyOnly, text));
         }
-        report.alarms.extend(earlier.alarm());
+        report.alarms.extend(earlier.alarms());
         Ok(report)
     }
 
@@ -201,6 +217,7 @@ impl Worker {
             "The KMS is unreachable; began a fallback chain that only the recovery key opens."
         );
         self.keyless.relief = Some(begun);
+        self.keyless.earlier.has_unmarked = true;
         Ok(())
     }
 

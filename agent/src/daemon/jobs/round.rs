@@ -1,7 +1,7 @@
 //! The backup round as a job: runs it, with or without the key service, and records the result in
 //! the metrics, the log and the state.
 
-use super::superseded::mark_superseded;
+use super::relief_check::LaterRound;
 use super::{JobResult, RoundRequest, Worker};
 use crate::config::sandbox;
 use crate::daemon::cycle::{Ending, Job};
@@ -85,23 +85,25 @@ impl Worker {
         if let Some(report) = self.left_to_active_agent().await? {
             return Ok(report);
         }
+        let takes_over = self.request == Some(RoundRequest::TakeOver);
+        self.keyless.earlier.has_unmarked |= takes_over;
+        let listing = self.list_relief_chains(now_ms).await;
         let state = self.mark_unverified();
-        let Worker { context, vault, keyless, link, checksums, request, .. } = self;
+        let Worker { context, vault, keyless, link, checksums, .. } = self;
         let vault = vault.as_mut().expect("the vault was opened above");
         let mut round = Round::new(context, link, checksums, state, now_ms);
-        round.takes_over = *request == Some(RoundRequest::TakeOver);
-        let unmarked = keyless.list_unmarked(vault, now_ms).await;
+        round.takes_over = takes_over;
         let mut report = run_or_store_waiting(&round, vault, keyless.waiting.as_ref()).await?;
         // A stream that has waited may be older than a fallback chain.
-        if round.has_stored_confirmed.get() && keyless.waiting.is_none() {
-            mark_superseded(vault, &unmarked, report.entry.number).await;
-        }
+        let is_confirmed = round.has_stored_confirmed.get() && keyless.waiting.is_none();
         report.warnings.extend(context.config.window_problem(vault).map(str::to_owned));
         keyless.waiting = None;
         context.metrics.waiting.set(0.0);
         self.clear_unverified();
         report.alarms.extend(self.rewrap_open_vaults().await);
-        report.alarms.extend(self.check_relief_chains(now_ms).await);
+        let round = LaterRound { report: &mut report, is_confirmed, takes_over };
+        self.check_relief_chains(listing, Some(round)).await;
+        report.alarms.extend(self.keyless.earlier.alarms());
         let (agent, at) = (self.context.shared.lock().state.agent_id, Stamp::time(now_ms));
         let passed =
             |check| Observation { agent, ..Observation::passed(check, Subject::Cluster, at) };
@@ -118,6 +120,7 @@ impl Worker {
                 || !current.state.alarms.is_empty()
                 || current.state.refused.is_some()
                 || current.state.unrelated.is_some()
+                || self.keyless.earlier.has_unmarked
                 || *self.link.has_loss.borrow()
         };
         if has_problems || self.request.is_some() || self.link.role() != Role::Standby {

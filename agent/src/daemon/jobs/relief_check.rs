@@ -1,0 +1,280 @@
+//! Checks the relief chains when the key service is back.
+//!
+//! A chain that the configured keys do not open is an alarm until they do. A chain that the cluster
+//! does not continue is an alarm until it does, or until a person gives `--take-over`. Any other
+//! chain is marked as superseded, so that a restore need not ask about it. Only a snapshot that a
+//! quorum has confirmed after the listing supersedes a chain.
+//!
+//! The chains are listed when the agent starts, once a day, and in each round while an open chain
+//! lacks its mark. In between, each round asks for one object by name for each locked chain.
+
+use super::relief_descent::Comparisons;
+use crate::context::Context;
+use crate::report::alarm::{Alarm, AlarmId};
+use crate::report::metrics::gauge;
+use crate::snapshot::RoundReport;
+use crate::vaults::candidates::fallback::Unmarked;
+use crate::vaults::{self, OpenError};
+use holdfast_policies::choice::Quality;
+use holdfast_vault::access::AccessError;
+use holdfast_vault::chain::{ChainError, Names};
+use holdfast_vault::format::ClusterId;
+use holdfast_vault::init::VaultError;
+use holdfast_vault::relief::superseded::{MarkedRelief, marked_reliefs};
+use holdfast_vault::{Store, Vault};
+use std::ops::Range;
+
+/// The time between two checks of all relief chains.
+const CHECK_MS: i64 = 86_400_000;
+/// The same when one chain could not be checked.
+const RETRY_CHECK_MS: i64 = 3_600_000;
+/// Locked chains whose next commit is asked for in each round.
+const MOST_ASKED: usize = 32;
+/// Chains that an alarm names.
+const MOST_NAMED: usize = 3;
+
+/// What the last check of the relief chains has found.
+#[derive(Default)]
+pub(super) struct ReliefChains {
+    /// The time in which no listing is due.
+    checked_ms: Range<i64>,
+    locked: Vec<LockedChain>,
+    /// Whether a chain waits for a round that marks it.
+    pub(super) has_unmarked: bool,
+    /// The alarms of chains that the cluster may not continue.
+    doubts: Vec<Alarm>,
+    comparisons: Comparisons,
+}
+
+/// A chain that only the recovery key opens.
+struct LockedChain {
+    cluster: ClusterId,
+    /// The name of the chain's next commit. It exists once somebody has run `vault rewrap`.
+    next: String,
+}
+
+/// The chains, as they were before a round.
+pub(super) struct Listing {
+    chains: Vec<MarkedRelief>,
+    at_ms: i64,
+}
+
+/// The round that has followed a listing.
+pub(super) struct LaterRound<'a> {
+    pub(super) report: &'a mut RoundReport,
+    /// Whether a quorum has confirmed its snapshot since the listing.
+    pub(super) is_confirmed: bool,
+    /// `--take-over`.
+    pub(super) takes_over: bool,
+}
+
+impl ReliefChains {
+    async fn is_due(&self, store: &Store, now_ms: i64) -> bool {
+        if self.has_unmarked || !self.checked_ms.contains(&now_ms) {
+            return true;
+        }
+        for chain in self.locked.iter().take(MOST_ASKED) {
+            if store.head(&chain.next).await.is_ok() {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Lists the chains if that is due.
+    #[holdfast_vault::boxed(?Send)]
+    pub(super) async fn list(&self, vault: &mut Vault, now_ms: i64) -> Option<Listing> {
+        if !self.is_due(vault.store(), now_ms).await {
+            return None;
+        }
+        let listed = marked_reliefs(vault.store(), vault.access().cluster()).await;
+        let warn = |error: &_| tracing::warn!(%error, "Cannot look for fallback chains.");
+        let mut chains = listed.inspect_err(warn).ok()?;
+        // Another agent may have stored and marked a snapshot meanwhile.
+        if !chains.is_empty() && vault.refresh().await.is_ok() {
+            for chain in &mut chains {
+                if let Err(error) = chain.unmark_after(vault.store(), vault.head().number).await {
+                    tracing::warn!(%error, "Cannot delete an outdated mark of a fallback chain.");
+                }
+            }
+        }
+        Some(Listing { chains, at_ms: now_ms })
+    }
+
+    /// Opens the listed chains, apart from the one that this process still writes. After a `round`,
+    /// it also compares them with the vault.
+    pub(super) async fn check(
+        &mut self,
+        context: &Context,
+        (vault, written): (&mut Vault, Option<&Vault>),
+        Listing { chains, at_ms }: Listing,
+        mut round: Option<LaterRound<'_>>,
+    ) {
+        self.checked_ms = at_ms..at_ms + CHECK_MS;
+        self.has_unmarked = written.is_some();
+        self.locked.clear();
+        if round.is_some() {
+            self.doubts.clear();
+        }
+        let written = written.map(|relief| relief.access().cluster());
+        for chain in chains.iter().filter(|chain| Some(chain.relief.cluster) != written) {
+            let which = (0, chain.relief.cluster);
+            let opened = vaults::open_cluster(&context.config, &context.connect, which).await;
+            let lacks_key = self.note_access(chain, &opened);
+            match &mut round {
+                _ if chain.is_superseded(chain.newest_commit, vault.head().number) => {}
+                Some(round) if round.takes_over || !lacks_key => {
+                    self.has_unmarked |= !self.supersede(vault, chain, opened, round).await;
+                }
+                _ => self.has_unmarked |= !lacks_key,
+            }
+        }
+        self.doubts.truncate(MOST_NAMED);
+        context.metrics.recovery_only_chains.set(gauge(self.locked.len() as u64));
+    }
+
+    /// Notes a chain that only the recovery key opens. Gives whether a key is missing.
+    fn note_access(&mut self, chain: &MarkedRelief, opened: &Result<Vault, OpenError>) -> bool {
+        let cluster = chain.relief.cluster;
+        let (era, number) = match opened {
+            _ if chain.newest_commit == 0 => return false,
+            Ok(relief) if relief.recovery_only_seeds() == 0 => return false,
+            Ok(relief) => (relief.head().era, relief.head().number),
+            Err(error) if is_locked(error) => (chain.era, chain.newest_commit),
+            Err(error) => {
+                tracing::warn!(%cluster, %error, "Cannot tell which key opens this fallback chain.");
+                self.checked_ms.end = self.checked_ms.start + RETRY_CHECK_MS;
+                return error.key_service().is_some();
+            }
+        };
+        self.locked
+            .push(LockedChain { cluster, next: Names::new(cluster).commit(era, number + 1) });
+        true
+    }
+
+    /// Marks a chain, or notes the doubt that forbids it. Gives whether the chain is settled.
+    async fn supersede(
+        &mut self,
+        vault: &mut Vault,
+        chain: &MarkedRelief,
+        opened: Result<Vault, OpenError>,
+        round: &mut LaterRound<'_>,
+    ) -> bool {
+        let cluster = chain.relief.cluster;
+        let mut commit = chain.newest_commit;
+        if let Ok(relief) = &opened {
+            // Another agent has added a snapshot during the round.
+            if relief.chain().catalogue().latest().is_some_and(|entry| entry.number > commit) {
+                return false;
+            }
+            commit = commit.max(relief.head().number);
+        }
+        let doubt = self.doubt(vault, chain, opened).await;
+        // A mark would also cover a first snapshot that is on its way and then loses its commit.
+        if doubt.is_none() && commit <= 1 {
+            return true;
+        }
+        let mut is_marked = round.is_confirmed && (round.takes_over || doubt.is_none());
+        if is_marked
+            && let Err(error) =
+                chain.supersede(vault.store(), commit, round.report.entry.number).await
+        {
+            let text = format!("cannot mark fallback chain {cluster} as superseded: {error}");
+            round.report.warnings.push(text);
+            is_marked = false;
+        }
+        match doubt {
+            Some(doubt) if is_marked => round.report.warnings.push(format!(
+                "fallback chain {cluster} {doubt}. Because of --take-over, only --cluster \
+                 {cluster} restores it from now on"
+            )),
+            Some(doubt) => {
+                let text = format!(
+                    "the cluster may have lost writes: fallback chain {cluster} {doubt}. Restore \
+                     it with --cluster {cluster}, or run `holdfast backup --take-over` to do \
+                     without it"
+                );
+                self.doubts.push(Alarm::new(AlarmId::NewLineage, text));
+            }
+            None => {}
+        }
+        is_marked
+    }
+
+    /// What the chain may have that the vault lacks.
+    async fn doubt(
+        &mut self,
+        vault: &mut Vault,
+        chain: &MarkedRelief,
+        opened: Result<Vault, OpenError>,
+    ) -> Option<String> {
+        let relief = opened.as_ref().map_err(ToString::to_string);
+        let state = match Unmarked::of(vault.store(), chain, relief, vault.head().number).await {
+            Unmarked::Nothing => return None,
+            Unmarked::Unreadable(reason) => return Some(format!("cannot be read ({reason})")),
+            Unmarked::State(state) => state,
+        };
+        let reason = match opened {
+            Ok(mut relief)
+                if state.candidate.quality == Quality::Exact && state.incomplete.is_none() =>
+            {
+                let compared = self.comparisons.doubt(vault, &mut relief).await;
+                compared.unwrap_or_else(|error| Some(format!("cannot be compared ({error})")))?
+            }
+            _ => "its newest snapshot is damaged".to_owned(),
+        };
+        Some(format!("has revision {}, but {reason}", state.candidate.position.revision))
+    }
+
+    /// All alarms of the last check.
+    pub(super) fn alarms(&self) -> impl Iterator<Item = Alarm> {
+        self.alarm().into_iter().chain(self.doubts.iter().cloned())
+    }
+
+    /// An alarm if there are locked chains.
+    pub(super) fn alarm(&self) -> Option<Alarm> {
+        let locked = &self.locked;
+        let named: Vec<String> =
+            locked.iter().take(MOST_NAMED).map(|chain| chain.cluster.to_string()).collect();
+        let first = named.first()?;
+        let more = if locked.len() > named.len() { " and others" } else { "" };
+        let (are, each) = match locked.len() {
+            1 => ("1 fallback chain is".to_owned(), ""),
+            many => (format!("{many} fallback chains are"), "; do the same for each of them"),
+        };
+        let text = format!(
+            "{are} opened by the recovery key alone ({}{more}): run `holdfast vault rewrap \
+             --cluster {first} --recovery-key-file FILE --config FILE`{each}",
+            named.join(", ")
+        );
+        Some(Alarm::new(AlarmId::LockedReliefChains, text))
+    }
+}
+
+fn is_locked(error: &OpenError) -> bool {
+    let OpenError::Vault(VaultError::Chain(ChainError::Keys(keys))) = error else { return false };
+    matches!(keys, AccessError::Locked { .. }) && !keys.is_key_service()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_alarm_names_three_chains_and_the_command() {
+        let chain = |byte: u8| LockedChain {
+            cluster: ClusterId::from_bytes(&[byte; 16]).unwrap(),
+            next: String::new(),
+        };
+        let alarm = |count: u8| {
+            let locked = (1..=count).map(chain).collect();
+            ReliefChains { locked, ..ReliefChains::default() }.alarm().map(|alarm| alarm.text)
+        };
+        assert_eq!((ReliefChains::default().alarm(), alarm(0)), (None, None));
+        let one = alarm(1).unwrap();
+        assert!(one.starts_with("1 fallback chain is opened by the recovery key alone"), "{one}");
+        let five = alarm(5).unwrap();
+        assert!(five.starts_with("5 fallback chains are") && five.contains("and others"), "{five}");
+        assert!(five.ends_with("`; do the same for each of them"), "{five}");
+    }
+}

@@ -1,0 +1,263 @@
+//! Seeded histories with outages of the KMS, old disks, restores, compactions and lost commits.
+//!
+//! After each step that changes the vault, an export must name every fallback chain that has a
+//! write which the exported state lacks, unless `--take-over` has given that chain up. It must not
+//! name a chain that an agent could see the cluster continue.
+//!
+//! `HOLDFAST_SEED` sets the first seed, and `HOLDFAST_SEQUENCES` their number.
+
+use super::keyless::{init_with_recovery_key, set_dates};
+use super::logged::{put, reconfigure, write};
+use super::recorded::{Damage, configured, files};
+use super::running::{cluster, configure};
+use crate::changes::copy_folder;
+use holdfast_peers::any_etcd;
+use holdfast_tests::contents;
+use holdfast_tests::etcd::Etcd;
+use holdfast_tests::kms::KeyPlugin;
+use holdfast_tests::objects::Random;
+use holdfast_tests::site::{Provider, Site};
+use std::fs;
+use std::time::{Duration, SystemTime};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    /// Writes this many new keys.
+    Write(u64),
+    Compact,
+    CopyDisk,
+    StartOnOldDisk,
+    /// Restores the newest fallback chain.
+    RestoreChain,
+    Backup,
+    TakeOver,
+    BackupWithoutKms,
+    /// Lets the KMS open all fallback chains.
+    Rewrap,
+    /// The newest fallback chain keeps only its first commit.
+    LoseCommits,
+    /// Reads a replica while the vault's own chain does not open.
+    ReadReplica,
+}
+
+/// Each outage is followed by some accidents and repairs.
+fn draw(seed: u64) -> Vec<Step> {
+    use Step::*;
+    let mut random = Random::new(seed);
+    let mut steps = Vec::new();
+    for _ in 0..2 {
+        let mut writes = || Write(1 + random.below(4));
+        let percents = [
+            (CopyDisk, 40),
+            (writes(), 90),
+            (StartOnOldDisk, 15),
+            (BackupWithoutKms, 100),
+            (LoseCommits, 15),
+            (StartOnOldDisk, 50),
+            (Backup, 20),
+            (writes(), 70),
+            (Compact, 40),
+            (Rewrap, 80),
+            (ReadReplica, 25),
+            (Backup, 90),
+            (RestoreChain, 25),
+            (TakeOver, 20),
+            (writes(), 50),
+            (Backup, 50),
+        ];
+        let drawn = percents.into_iter().filter(|(_, percent)| random.below(100) < *percent);
+        steps.extend(drawn.map(|(step, _)| step));
+    }
+    steps
+}
+
+/// The numbers of a state's writes, in their order.
+type Writes = Vec<u64>;
+
+#[derive(Default)]
+struct Chain {
+    id: String,
+    writes: Writes,
+    is_rewrapped: bool,
+    is_damaged: bool,
+    is_superseded: bool,
+}
+
+struct History {
+    plugin: KeyPlugin,
+    etcd: Etcd,
+    site: Site,
+    last_write: u64,
+    in_cluster: Writes,
+    on_old_disk: Writes,
+    chains: Vec<Chain>,
+}
+
+impl History {
+    async fn run(steps: &[Step]) {
+        let plugin = KeyPlugin::start();
+        let (etcd, site) = cluster(40).await;
+        site.write_keys(&[Provider::Kms("hsm", plugin.endpoint())]);
+        init_with_recovery_key(&site);
+        site.back_up().await;
+        let (in_cluster, on_old_disk, chains) = Default::default();
+        let mut history =
+            History { plugin, etcd, site, last_write: 0, in_cluster, on_old_disk, chains };
+        for step in [Step::CopyDisk].iter().chain(steps) {
+            println!("  {step:?}");
+            history.take(*step).await;
+        }
+    }
+
+    async fn take(&mut self, step: Step) {
+        match step {
+            Step::Write(count) => {
+                for _ in 0..count {
+                    self.write().await;
+                }
+            }
+            Step::Compact => {
+                let revision = self.write().await;
+                contents::compact(&self.etcd.client(), revision).await.unwrap();
+            }
+            Step::CopyDisk => {
+                self.etcd.stop().await;
+                _ = fs::remove_dir_all(self.site.path("disk"));
+                copy_folder(self.etcd.data_dir(), &self.site.path("disk"));
+                self.on_old_disk.clone_from(&self.in_cluster);
+                self.etcd.boot().await;
+            }
+            Step::StartOnOldDisk => self.start_on("disk", self.on_old_disk.clone()).await,
+            Step::RestoreChain => self.restore_chain().await,
+            Step::Backup | Step::TakeOver => self.back_up(step == Step::TakeOver).await,
+            Step::BackupWithoutKms => self.back_up_without_kms().await,
+            Step::Rewrap => {
+                let paper = self.site.path("paper").display().to_string();
+                for chain in self.chains.iter_mut().filter(|chain| !chain.is_damaged) {
+                    let line =
+                        format!("vault rewrap --cluster {} --recovery-key-file {paper}", chain.id);
+                    assert!(configured(&self.site, &line).await.succeeded);
+                    chain.is_rewrapped = true;
+                }
+            }
+            Step::LoseCommits => {
+                let chain = self.chains.last_mut().unwrap();
+                let commits = files(&self.site.path(&format!("vault/c/{}", chain.id)), "/commit/");
+                commits.keys().skip(1).for_each(|commit| fs::remove_file(commit).unwrap());
+                chain.is_damaged = true;
+                self.check_export().await;
+            }
+            Step::ReadReplica => self.read_replica().await,
+        }
+    }
+
+    async fn write(&mut self) -> i64 {
+        self.last_write += 1;
+        self.in_cluster.push(self.last_write);
+        write(&self.etcd.client(), [put(&format!("/write/{}", self.last_write), "value", 0)]).await
+    }
+
+    async fn start_on(&mut self, folder: &str, writes: Writes) {
+        self.etcd.kill().await;
+        fs::remove_dir_all(self.etcd.data_dir()).unwrap();
+        copy_folder(&self.site.path(folder), self.etcd.data_dir());
+        self.in_cluster = writes;
+        self.etcd.boot().await;
+    }
+
+    async fn restore_chain(&mut self) {
+        let Some(chain) = self.chains.last().filter(|chain| chain.is_rewrapped) else { return };
+        _ = fs::remove_dir_all(self.site.path("restored"));
+        let options = ["--cluster", &chain.id, "--peer-url", &self.etcd.peer_url()];
+        self.site.restore("restored", any_etcd(), &options).await;
+        self.start_on("restored", chain.writes.clone()).await;
+    }
+
+    async fn back_up(&mut self, takes_over: bool) {
+        let line = if takes_over { "agent --once --take-over" } else { "agent --once" };
+        let output = configured(&self.site, line).await;
+        // An old disk from before a take-over is refused.
+        let is_stored =
+            output.succeeded && output.out.lines().any(|line| line.starts_with("snapshot"));
+        for chain in self.chains.iter_mut().filter(|chain| is_stored && !chain.is_superseded) {
+            let is_continued = chain.is_rewrapped && self.in_cluster.starts_with(&chain.writes);
+            chain.is_superseded = is_continued || takes_over;
+            let doubt = format!("fallback chain {} has revision", chain.id);
+            let is_named = output.out.contains(&doubt) || output.err.contains(&doubt);
+            assert_eq!(is_named, chain.is_rewrapped && !is_continued, "{doubt}: {}", output.out);
+        }
+        self.check_export().await;
+    }
+
+    async fn back_up_without_kms(&mut self) {
+        self.plugin.kill();
+        self.site.back_up().await;
+        self.plugin.restart();
+        let names = files(&self.site.path("vault/relief"), "");
+        let mut ids = names.keys().map(|name| name.file_name().unwrap().display().to_string());
+        let id = ids.find(|id| self.chains.iter().all(|chain| !id.starts_with(&chain.id))).unwrap();
+        // The store's clock is wrong, which also lets the next chain begin at once.
+        let year = Duration::from_secs(365 * 86_400);
+        let date = [SystemTime::now() - year, SystemTime::now() + year][self.in_cluster.len() % 2];
+        set_dates(&self.site.path("vault/relief"), date);
+        set_dates(&self.site.path(&format!("vault/c/{id}")), date);
+        self.chains.push(Chain { id, writes: self.in_cluster.clone(), ..Chain::default() });
+        self.check_export().await;
+    }
+
+    /// The last lines of an export, which say what may hold more.
+    async fn objections(&self, options: &str) -> String {
+        let file = self.site.path("exported.db");
+        let line = format!("vault export --to {}{options}", file.display());
+        let output = configured(&self.site, &line).await;
+        assert!(output.succeeded, "{}", output.err);
+        fs::remove_file(file).unwrap();
+        output.err.lines().filter(|line| line.contains("this is revision")).collect()
+    }
+
+    async fn check_export(&self) {
+        let objections = self.objections("").await;
+        for Chain { id, is_superseded, .. } in &self.chains {
+            assert_eq!(objections.contains(id), !is_superseded, "{id}: {objections}");
+        }
+    }
+
+    async fn read_replica(&self) {
+        let replica = self.site.path("replica").display().to_string();
+        assert!(configured(&self.site, &format!("vault copy --to {replica}")).await.succeeded);
+        let field = format!("  replicas: [{replica}]\n");
+        configure(&self.site, "", &field);
+        let mut commits = files(&self.site.path("vault/c"), "/commit/");
+        commits.retain(|path, _| {
+            self.chains.iter().all(|chain| path.iter().all(|part| *part != *chain.id))
+        });
+        let lost = Vec::from_iter(commits.keys().map(|commit| Damage::Lost.to(commit)));
+        let objections = self.objections(&format!(" --from {replica}")).await;
+        for chain in self.chains.iter().filter(|chain| !chain.is_superseded) {
+            assert!(objections.contains(&chain.id), "{}: {objections}", chain.id);
+        }
+        drop(lost);
+        reconfigure(&self.site, &field, "");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs a KMS plugin"]
+async fn no_fallback_chain_is_passed_over_in_seeded_histories() {
+    let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
+    let first = number("HOLDFAST_SEED", 1);
+    for seed in first..first + number("HOLDFAST_SEQUENCES", 2) {
+        println!("seed {seed}");
+        History::run(&draw(seed)).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs a KMS plugin"]
+async fn an_old_disk_cannot_outrun_a_fallback_chain() {
+    use Step::*;
+    let accident = [Write(2), BackupWithoutKms, StartOnOldDisk, Backup, Rewrap, Backup];
+    let outrun = [Write(4), Compact, Backup, ReadReplica, RestoreChain, Backup];
+    let damage = [Write(1), BackupWithoutKms, LoseCommits, Backup, TakeOver];
+    History::run(&[&accident[..], &outrun, &damage].concat()).await;
+}
