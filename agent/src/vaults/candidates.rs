@@ -4,7 +4,7 @@
 pub(crate) mod fallback;
 
 use super::VaultPlace;
-use fallback::Fallbacks;
+use fallback::{Fallbacks, ListedChain, remove_superseded};
 use futures::future::join_all;
 use holdfast_policies::choice::{self, Candidate, Holder, Position, Quality, Timeline};
 use holdfast_restore::candidates::{DefaultState, find_default_state};
@@ -12,7 +12,7 @@ use holdfast_restore::text;
 use holdfast_vault::format::ClusterId;
 use holdfast_vault::proto::Commit;
 use holdfast_vault::relief::superseded::{MarkedRelief, marked_reliefs};
-use holdfast_vault::{Vault, VaultError, VaultOptions};
+use holdfast_vault::{StoreError, Vault, VaultError, VaultOptions};
 use std::error::Error;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -70,26 +70,17 @@ pub async fn collect<E>(
     own: impl Future<Output = Result<DefaultState, E>>,
     spooled: impl Future<Output = Option<i64>>,
 ) -> Result<Collected, E> {
-    let copies = join_all(places.others.iter().map(|store| of_copy(vault, store, places.timeout)));
-    let chains = marked_reliefs(vault.store(), vault.access().cluster());
+    // Beside a fallback chain, the cluster's own chain in the same store is a candidate too.
+    let cluster = vault.relief_of().unwrap_or(vault.access().cluster());
+    let stores = vault.relief_of().map(|_| places.own).into_iter().chain(places.others);
+    let deadline = Instant::now() + places.timeout;
+    let copies = join_all(stores.map(|place| OtherStore::read(place, cluster, deadline)));
+    let chains = marked_reliefs(vault.store(), cluster);
     let (state, copies, chains, spooled) = futures::join!(own, copies, chains, spooled);
     let state = state?;
     let mut all = vec![state.candidate.clone()];
     all.extend(state.incomplete.clone());
-    let own = Fallbacks {
-        place: places.own,
-        is_other: false,
-        deadline: Instant::now() + places.timeout,
-        snapshot: state.selected.number,
-        revision: state.candidate.position.revision,
-    };
-    let mut listings = vec![(own, chains.map_err(Failure::from))];
-    for (place, OtherStore { candidate, snapshot, chains }) in places.others.iter().zip(copies) {
-        all.push(candidate);
-        listings.push((Fallbacks { place, is_other: true, snapshot, ..own }, chains));
-    }
-    let fallbacks = listings.into_iter().map(|(store, chains)| store.candidates(chains));
-    all.extend(join_all(fallbacks).await.into_iter().flatten());
+    all.extend(Box::pin(of_stores((vault, &state), places, chains, &copies)).await);
     all.extend(spooled.map(|revision| {
         let mut spool = Candidate::new(Holder::Spool, "", Position::new(revision, 0));
         spool.text = format!(
@@ -99,6 +90,59 @@ pub async fn collect<E>(
         spool
     }));
     Ok(Collected { state, all })
+}
+
+/// The candidates of the other stores, and of the fallback chains in all stores.
+async fn of_stores(
+    (vault, state): (&Vault, &DefaultState),
+    places: &Places<'_>,
+    own_chains: Result<Vec<MarkedRelief>, StoreError>,
+    copies: &[OtherStore<'_>],
+) -> Vec<Candidate> {
+    let mut all = Vec::new();
+    let mut listed = Vec::new();
+    match own_chains {
+        Ok(chains) => {
+            listed.extend(chains.into_iter().map(|chain| ListedChain { place: places.own, chain }));
+        }
+        Err(error) => all.push(unlisted(places.own, Quality::Unreadable, &error)),
+    }
+    for copy in copies.iter().filter(|copy| copy.place.address != places.own.address) {
+        let place = copy.place;
+        match &copy.chains {
+            Ok(chains) => {
+                listed.extend(chains.iter().cloned().map(|chain| ListedChain { place, chain }));
+            }
+            Err(error) if copy.opened.is_ok() => {
+                all.push(unlisted(place, Quality::Unreachable, error.as_ref()));
+            }
+            // One warning is enough for a store that gives no answer at all.
+            Err(_) => {}
+        }
+    }
+    let is_read = |chain: &MarkedRelief| chain.relief.cluster == vault.access().cluster();
+    let own_chain = match vault.relief_of() {
+        None => Some((vault, state)),
+        Some(_) => copies[0].opened.as_ref().ok().map(|(own, state)| (own, state)),
+    };
+    let mut is_superseded = false;
+    if let Some((own, state)) = own_chain {
+        let superseded = remove_superseded(&mut listed, own, state.selected.number).await;
+        is_superseded = superseded.iter().any(is_read);
+    }
+    if let Some(read) = listed.iter().map(|one| one.chain.clone()).find(is_read) {
+        listed.retain(|one| !read.includes(&one.chain));
+    }
+    all.extend(copies.iter().map(|copy| copy.candidate(vault, is_superseded)));
+    let deadline = Instant::now() + places.timeout;
+    let revision = state.candidate.position.revision;
+    all.extend(Fallbacks { own: places.own, deadline, revision }.candidates(&listed).await);
+    all
+}
+
+fn unlisted(place: &VaultPlace, quality: Quality, error: &dyn Error) -> Candidate {
+    let text = format!("cannot look for fallback chains in {}: {error}", place.address);
+    unknown(Holder::FallbackChain, "", quality, text)
 }
 
 /// Opens a cluster in a store.
@@ -133,44 +177,52 @@ fn offered(holder: Holder, state: &DefaultState) -> (Candidate, String) {
     (candidate, format!("has a newer state, revision {revision} of {}", text::time(state.time_ms)))
 }
 
-/// What another store with the same vault holds.
-struct OtherStore {
-    candidate: Candidate,
-    /// The snapshot of its default state; 0: that cannot be read.
-    snapshot: u64,
+/// What a store holds of the cluster.
+struct OtherStore<'a> {
+    place: &'a VaultPlace,
+    /// The cluster's own chain.
+    opened: Result<(Vault, DefaultState), Failure>,
+    /// Its fallback chains, which open without that chain.
     chains: Result<Vec<MarkedRelief>, Failure>,
 }
 
-#[holdfast_vault::boxed(?Send)]
-async fn of_copy(vault: &Vault, store: &VaultPlace, timeout: Duration) -> OtherStore {
-    let (address, role) =
-        (&store.address, if store.store_number == 0 { "vault" } else { "replica" });
-    let cluster = vault.access().cluster();
-    let deadline = Instant::now() + timeout;
-    let reading = by_deadline(deadline, async {
-        let copy = open_in(store, cluster).await?;
-        let state = find_default_state(&copy).await?;
-        Ok((copy, state))
-    });
-    // Fallback chains open without the store's own chain.
-    let listing =
-        by_deadline(deadline, async { Ok(marked_reliefs(&store.store(false)?, cluster).await?) });
-    let (read, chains) = futures::join!(reading, listing);
-    let (copy, state) = match read {
-        Ok(read) => read,
-        Err(error) => {
-            let text =
-                format!("the {role} {address} may have a newer state, but cannot be read: {error}");
-            let candidate =
-                unknown(Holder::Replica, &address.to_string(), Quality::Unreachable, text);
-            // One warning is enough for a store that gives no answer at all.
-            return OtherStore { candidate, snapshot: 0, chains: Ok(chains.unwrap_or_default()) };
-        }
-    };
-    let (mut candidate, newer) = offered(Holder::Replica, &state);
-    candidate.text = format!("the {role} {address} {newer}: choose it with --from");
-    candidate.timeline = timeline_of(copy.head(), vault.head());
-    OtherStore { candidate, snapshot: state.selected.number, chains }
+impl<'a> OtherStore<'a> {
+    async fn read(place: &'a VaultPlace, cluster: ClusterId, deadline: Instant) -> OtherStore<'a> {
+        let opening = Box::pin(async {
+            let copy = open_in(place, cluster).await?;
+            let state = find_default_state(&copy).await?;
+            Ok((copy, state))
+        });
+        let listing = async { Ok(marked_reliefs(&place.store(false)?, cluster).await?) };
+        let (opened, chains) =
+            futures::join!(by_deadline(deadline, opening), by_deadline(deadline, listing));
+        OtherStore { place, opened, chains }
+    }
+
+    /// `is_superseded`: the `vault` that is read is a fallback chain with a mark.
+    fn candidate(&self, vault: &Vault, is_superseded: bool) -> Candidate {
+        let address = self.place.address.to_string();
+        let role = if self.place.store_number == 0 { "vault" } else { "replica" };
+        let (copy, state) = match &self.opened {
+            Ok(opened) => opened,
+            Err(error) => {
+                let text = format!(
+                    "the {role} {address} may have a newer state, but cannot be read: {error}"
+                );
+                return unknown(Holder::Replica, &address, Quality::Unreachable, text);
+            }
+        };
+        let (mut candidate, newer) = offered(Holder::Replica, state);
+        let cluster = vault.relief_of().map(|own| format!(" and --cluster {own}"));
+        candidate.timeline = match cluster {
+            None => timeline_of(copy.head(), vault.head()),
+            Some(_) if is_superseded => Timeline::Later,
+            Some(_) => Timeline::Current,
+        };
+        let cluster = cluster.unwrap_or_default();
+        candidate.text = format!("the {role} {address} {newer}: choose it with --from{cluster}");
+        candidate
+    }
 }
 
 /// A copy that has become the vault for a while has commits of its own, so their numbers tell

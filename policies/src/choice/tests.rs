@@ -21,6 +21,12 @@ fn result(all: &[Candidate]) -> String {
 }
 
 #[test]
+fn a_member_cannot_outrun_a_fallback_chain() {
+    let all = [store(Holder::Member, 90, 99), store(Holder::FallbackChain, 60, 70)];
+    assert_eq!(choose(&all).unwrap().objections, [&all[1]]);
+}
+
+#[test]
 fn the_raft_index_orders_states_of_one_revision() {
     let vault = store(Holder::Vault, 50, 70);
     assert_eq!(result(&[vault.clone(), member("a", 50, 70)]), "a 50:");

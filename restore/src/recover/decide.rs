@@ -456,6 +456,14 @@ impl<'a> Judge<'a> {
             .then(|| format!("it has revision {}, and the {origin} has {stored}", cluster.revision))
     }
 
+    /// What can be said of members that have all which the vault has.
+    fn no_loss(&self) -> &'static str {
+        match self.details.has_fallback_chain() {
+            true => "a fallback chain may have other writes",
+            false => "nothing is lost",
+        }
+    }
+
     fn beside(&self, cluster: &'a Data) -> Result<Decision, Refusal> {
         let living = self.seen.local.living();
         let members = Vec::from_iter(self.members_of(cluster));
@@ -471,7 +479,8 @@ impl<'a> Judge<'a> {
             return self.join(cluster, entry, stands_alone);
         }
         let shortfall = self.shortfall(cluster);
-        let loss = if shortfall.is_none() { "; nothing is lost" } else { "" };
+        let loss =
+            if shortfall.is_none() { format!("; {}", self.no_loss()) } else { String::new() };
         let reason = format!("the cluster has a quorum, and this node has its data{loss}");
         let mut decision = Decision::new(Way::Keep, reason);
         decision.warnings.extend(shortfall.map(|it| {
@@ -504,7 +513,7 @@ impl<'a> Judge<'a> {
         let set_aside = apart
             .map(|it| format!("what only this node has, up to revision {}, is lost", it.revision));
         let losses = Vec::from_iter(shortfall.into_iter().chain(set_aside));
-        Ok(if losses.is_empty() { "nothing is lost".to_owned() } else { losses.join("; ") })
+        Ok(if losses.is_empty() { self.no_loss().to_owned() } else { losses.join("; ") })
     }
 
     /// `entry`: the member whose data this node has. `differs`: the cluster has other records.
@@ -596,7 +605,10 @@ impl<'a> Judge<'a> {
                     "with this node a majority runs; members that tell nothing are taken \
                     to have the same history"
                 }
-                None => "with this node, a majority of the members has its data; nothing is lost",
+                None => &format!(
+                    "with this node, a majority of the members has its data; {}",
+                    self.no_loss()
+                ),
             };
             return Ok(Decision::new(Way::Keep, reason));
         }

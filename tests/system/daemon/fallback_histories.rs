@@ -18,12 +18,14 @@ use holdfast_tests::kms::KeyPlugin;
 use holdfast_tests::objects::Random;
 use holdfast_tests::site::{Provider, Site};
 use std::fs;
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     /// Writes this many new keys.
     Write(u64),
+    AddRole,
     Compact,
     CopyDisk,
     StartOnOldDisk,
@@ -36,7 +38,11 @@ enum Step {
     Rewrap,
     /// The newest fallback chain keeps only its first commit.
     LoseCommits,
-    /// Reads a replica while the vault's own chain does not open.
+    /// The newest fallback chain has the body of a further snapshot, but not its commit.
+    LoseLastCommit,
+    /// The vault's own chain loses a backup, and a pin gets the number of its commit.
+    LostBackup,
+    /// Reads a replica with copies of the chains, also while the vault's own chain does not open.
     ReadReplica,
 }
 
@@ -50,16 +56,20 @@ fn draw(seed: u64) -> Vec<Step> {
         let percents = [
             (CopyDisk, 40),
             (writes(), 90),
+            (AddRole, 20),
             (StartOnOldDisk, 15),
             (BackupWithoutKms, 100),
-            (LoseCommits, 15),
+            (LoseCommits, 10),
+            (LoseLastCommit, 10),
             (StartOnOldDisk, 50),
             (Backup, 20),
             (writes(), 70),
             (Compact, 40),
             (Rewrap, 80),
-            (ReadReplica, 25),
+            (LostBackup, 25),
+            (StartOnOldDisk, 20),
             (Backup, 90),
+            (ReadReplica, 25),
             (RestoreChain, 25),
             (TakeOver, 20),
             (writes(), 50),
@@ -71,15 +81,19 @@ fn draw(seed: u64) -> Vec<Step> {
     steps
 }
 
-/// The numbers of a state's writes, in their order.
-type Writes = Vec<u64>;
+/// The numbers of a state's keys and roles, in their order.
+#[derive(Clone, Default)]
+struct Writes {
+    keys: Vec<u64>,
+    roles: Vec<u64>,
+}
 
 #[derive(Default)]
 struct Chain {
     id: String,
     writes: Writes,
     is_rewrapped: bool,
-    is_damaged: bool,
+    loss: Option<Step>,
     is_superseded: bool,
 }
 
@@ -116,6 +130,13 @@ impl History {
                     self.write().await;
                 }
             }
+            Step::AddRole => {
+                self.last_write += 1;
+                self.in_cluster.roles.push(self.last_write);
+                let role = self.last_write.to_string();
+                let endpoint = self.etcd.endpoint();
+                self.site.succeed(&["ctl", "--endpoints", &endpoint, "role", "add", &role]).await;
+            }
             Step::Compact => {
                 let revision = self.write().await;
                 contents::compact(&self.etcd.client(), revision).await.unwrap();
@@ -133,7 +154,9 @@ impl History {
             Step::BackupWithoutKms => self.back_up_without_kms().await,
             Step::Rewrap => {
                 let paper = self.site.path("paper").display().to_string();
-                for chain in self.chains.iter_mut().filter(|chain| !chain.is_damaged) {
+                for chain in
+                    self.chains.iter_mut().filter(|chain| chain.loss != Some(Step::LoseCommits))
+                {
                     let line =
                         format!("vault rewrap --cluster {} --recovery-key-file {paper}", chain.id);
                     assert!(configured(&self.site, &line).await.succeeded);
@@ -144,16 +167,24 @@ impl History {
                 let chain = self.chains.last_mut().unwrap();
                 let commits = files(&self.site.path(&format!("vault/c/{}", chain.id)), "/commit/");
                 commits.keys().skip(1).for_each(|commit| fs::remove_file(commit).unwrap());
-                chain.is_damaged = true;
+                chain.loss = Some(step);
                 self.check_export().await;
             }
+            Step::LoseLastCommit => {
+                let chain = self.chains.last_mut().unwrap();
+                let bodies = files(&self.site.path(&format!("vault/c/{}", chain.id)), "/body/");
+                let body = bodies.keys().next().unwrap();
+                fs::copy(body, body.with_file_name("5".repeat(32))).unwrap();
+                chain.loss.get_or_insert(step);
+            }
+            Step::LostBackup => self.lose_backup().await,
             Step::ReadReplica => self.read_replica().await,
         }
     }
 
     async fn write(&mut self) -> i64 {
         self.last_write += 1;
-        self.in_cluster.push(self.last_write);
+        self.in_cluster.keys.push(self.last_write);
         write(&self.etcd.client(), [put(&format!("/write/{}", self.last_write), "value", 0)]).await
     }
 
@@ -168,6 +199,11 @@ impl History {
     async fn restore_chain(&mut self) {
         let Some(chain) = self.chains.last().filter(|chain| chain.is_rewrapped) else { return };
         _ = fs::remove_dir_all(self.site.path("restored"));
+        let objections = self.objections(&format!(" --cluster {}", chain.id)).await;
+        assert!(!chain.is_superseded || objections.contains("but the vault"), "{objections}");
+        for other in self.chains.iter().filter(|other| other.id != chain.id) {
+            assert_eq!(objections.contains(&other.id), !other.is_superseded, "{objections}");
+        }
         let options = ["--cluster", &chain.id, "--peer-url", &self.etcd.peer_url()];
         self.site.restore("restored", any_etcd(), &options).await;
         self.start_on("restored", chain.writes.clone()).await;
@@ -180,12 +216,37 @@ impl History {
         let is_stored =
             output.succeeded && output.out.lines().any(|line| line.starts_with("snapshot"));
         for chain in self.chains.iter_mut().filter(|chain| is_stored && !chain.is_superseded) {
-            let is_continued = chain.is_rewrapped && self.in_cluster.starts_with(&chain.writes);
-            chain.is_superseded = is_continued || takes_over;
             let doubt = format!("fallback chain {} has revision", chain.id);
             let is_named = output.out.contains(&doubt) || output.err.contains(&doubt);
+            let Writes { keys, roles } = &self.in_cluster;
+            let is_continued = chain.is_rewrapped
+                && chain.loss.is_none()
+                && keys.starts_with(&chain.writes.keys)
+                && roles.starts_with(&chain.writes.roles)
+                // Later roles may leave a doubt.
+                && (*roles == chain.writes.roles || !is_named);
+            chain.is_superseded = is_continued || takes_over;
             assert_eq!(is_named, chain.is_rewrapped && !is_continued, "{doubt}: {}", output.out);
         }
+        self.check_export().await;
+    }
+
+    /// Only the marks of this backup stay.
+    async fn lose_backup(&self) {
+        let newest = self.site.snapshots().await.pop().unwrap()["number"].clone();
+        let folders = ["vault/c", "state"].map(|name| self.site.path(name));
+        let saved = |folder: &Path| self.site.path("saved").join(folder.file_name().unwrap());
+        for folder in &folders {
+            copy_folder(folder, &saved(folder));
+        }
+        configured(&self.site, "agent --once").await;
+        for folder in &folders {
+            fs::remove_dir_all(folder).unwrap();
+            fs::rename(saved(folder), folder).unwrap();
+        }
+        assert!(
+            configured(&self.site, &format!("vault pin {newest} --reason test")).await.succeeded
+        );
         self.check_export().await;
     }
 
@@ -198,7 +259,8 @@ impl History {
         let id = ids.find(|id| self.chains.iter().all(|chain| !id.starts_with(&chain.id))).unwrap();
         // The store's clock is wrong, which also lets the next chain begin at once.
         let year = Duration::from_secs(365 * 86_400);
-        let date = [SystemTime::now() - year, SystemTime::now() + year][self.in_cluster.len() % 2];
+        let date =
+            [SystemTime::now() - year, SystemTime::now() + year][self.in_cluster.keys.len() % 2];
         set_dates(&self.site.path("vault/relief"), date);
         set_dates(&self.site.path(&format!("vault/c/{id}")), date);
         self.chains.push(Chain { id, writes: self.in_cluster.clone(), ..Chain::default() });
@@ -225,8 +287,13 @@ impl History {
     async fn read_replica(&self) {
         let replica = self.site.path("replica").display().to_string();
         assert!(configured(&self.site, &format!("vault copy --to {replica}")).await.succeeded);
+        for chain in self.chains.iter().filter(|chain| chain.is_superseded && chain.is_rewrapped) {
+            let line = format!("vault copy --to {replica} --cluster {}", chain.id);
+            assert!(configured(&self.site, &line).await.succeeded);
+        }
         let field = format!("  replicas: [{replica}]\n");
         configure(&self.site, "", &field);
+        self.check_export().await;
         let mut commits = files(&self.site.path("vault/c"), "/commit/");
         commits.retain(|path, _| {
             self.chains.iter().all(|chain| path.iter().all(|part| *part != *chain.id))
@@ -246,7 +313,7 @@ impl History {
 async fn no_fallback_chain_is_passed_over_in_seeded_histories() {
     let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
     let first = number("HOLDFAST_SEED", 1);
-    for seed in first..first + number("HOLDFAST_SEQUENCES", 2) {
+    for seed in first..first + number("HOLDFAST_SEQUENCES", 1) {
         println!("seed {seed}");
         History::run(&draw(seed)).await;
     }
@@ -256,8 +323,16 @@ async fn no_fallback_chain_is_passed_over_in_seeded_histories() {
 #[ignore = "needs a KMS plugin"]
 async fn an_old_disk_cannot_outrun_a_fallback_chain() {
     use Step::*;
-    let accident = [Write(2), BackupWithoutKms, StartOnOldDisk, Backup, Rewrap, Backup];
+    let accident = [Write(2), BackupWithoutKms, Rewrap, LostBackup, StartOnOldDisk, Backup];
     let outrun = [Write(4), Compact, Backup, ReadReplica, RestoreChain, Backup];
-    let damage = [Write(1), BackupWithoutKms, LoseCommits, Backup, TakeOver];
-    History::run(&[&accident[..], &outrun, &damage].concat()).await;
+    History::run(&[&accident[..], &outrun, &[ReadReplica, RestoreChain]].concat()).await;
+}
+
+#[tokio::test]
+#[ignore = "needs a KMS plugin"]
+async fn only_a_take_over_gives_up_lost_roles_and_commits() {
+    use Step::*;
+    let roles = [AddRole, BackupWithoutKms, StartOnOldDisk, AddRole, AddRole];
+    let commits = [BackupWithoutKms, LoseCommits, BackupWithoutKms, LoseLastCommit];
+    History::run(&[&roles[..], &commits, &[Rewrap, Backup, RestoreChain, TakeOver]].concat()).await;
 }

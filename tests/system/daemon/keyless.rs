@@ -134,6 +134,8 @@ async fn backups_continue_without_key_service_with_a_recovery_key() {
     // alone opens the relief chain.
     plugin.restart();
     agent.until("holdfast_recovery_only_seeds", |seeds| seeds == 0.0).await;
+    agent.until(DONE, |done| done >= 2.0).await;
+    assert_eq!(files(&site.path("vault/relief"), &format!("{relief}-")).len(), 1, "it is marked");
     agent.until("holdfast_alarms", |alarms| alarms == 0.0).await;
     assert_eq!(agent.metric(SERVICE), Some(1.0));
     assert_eq!(agent.page("/healthz").unwrap().0, 200);

@@ -50,6 +50,10 @@ impl Worker {
                 let missing = self.rewrap_open_vaults().await;
                 let listing = self.list_relief_chains(SystemClock.now_ms()).await;
                 self.check_relief_chains(listing, None).await;
+                // Restores ask about the relief chain until a round has marked it.
+                if missing.is_empty() && self.keyless.earlier.has_unmarked {
+                    self.link.round_wanted.notify_one();
+                }
                 let locked = self.keyless.earlier.alarm();
                 let error = missing.first().map(|alarm| alarm.text.clone());
                 let is_about_wraps =
@@ -72,8 +76,8 @@ impl Worker {
         JobResult { job: Job::Rewrap, ending, report: None, error }
     }
 
-    pub(super) async fn list_relief_chains(&mut self, now_ms: i64) -> Option<Listing> {
-        self.keyless.earlier.list(self.vault.as_mut()?, now_ms).await
+    pub(super) async fn list_relief_chains(&self, now_ms: i64) -> Option<Listing> {
+        self.keyless.earlier.list(self.vault.as_ref()?, now_ms).await
     }
 
     pub(super) async fn check_relief_chains(

@@ -5,23 +5,24 @@
 //! chain is marked as superseded, so that a restore need not ask about it. Only a snapshot that a
 //! quorum has confirmed after the listing supersedes a chain.
 //!
-//! The chains are listed when the agent starts, once a day, and in each round while an open chain
-//! lacks its mark. In between, each round asks for one object by name for each locked chain.
+//! The chains are listed when the agent starts, once a day, in a requested round, and while an open
+//! chain lacks its mark. In between, each round asks for one object by name for each locked chain.
 
 use super::relief_descent::Comparisons;
 use crate::context::Context;
 use crate::report::alarm::{Alarm, AlarmId};
 use crate::report::metrics::gauge;
 use crate::snapshot::RoundReport;
-use crate::vaults::candidates::fallback::Unmarked;
+use crate::vaults::candidates::fallback::ChainContent;
 use crate::vaults::{self, OpenError};
 use holdfast_policies::choice::Quality;
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::{ChainError, Names};
-use holdfast_vault::format::ClusterId;
+use holdfast_vault::format::{ClusterId, ObjectId};
 use holdfast_vault::init::VaultError;
 use holdfast_vault::relief::superseded::{MarkedRelief, marked_reliefs};
-use holdfast_vault::{Store, Vault};
+use holdfast_vault::{Store, StoreError, Vault};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// The time between two checks of all relief chains.
@@ -39,7 +40,7 @@ pub(super) struct ReliefChains {
     /// The time in which no listing is due.
     checked_ms: Range<i64>,
     locked: Vec<LockedChain>,
-    /// Whether a chain waits for a round that marks it.
+    /// Whether a chain may wait for a round that marks it.
     pub(super) has_unmarked: bool,
     /// The alarms of chains that the cluster may not continue.
     doubts: Vec<Alarm>,
@@ -55,7 +56,7 @@ struct LockedChain {
 
 /// The chains, as they were before a round.
 pub(super) struct Listing {
-    chains: Vec<MarkedRelief>,
+    chains: Result<Vec<MarkedRelief>, StoreError>,
     at_ms: i64,
 }
 
@@ -83,21 +84,11 @@ impl ReliefChains {
 
     /// Lists the chains if that is due.
     #[holdfast_vault::boxed(?Send)]
-    pub(super) async fn list(&self, vault: &mut Vault, now_ms: i64) -> Option<Listing> {
+    pub(super) async fn list(&self, vault: &Vault, now_ms: i64) -> Option<Listing> {
         if !self.is_due(vault.store(), now_ms).await {
             return None;
         }
-        let listed = marked_reliefs(vault.store(), vault.access().cluster()).await;
-        let warn = |error: &_| tracing::warn!(%error, "Cannot look for fallback chains.");
-        let mut chains = listed.inspect_err(warn).ok()?;
-        // Another agent may have stored and marked a snapshot meanwhile.
-        if !chains.is_empty() && vault.refresh().await.is_ok() {
-            for chain in &mut chains {
-                if let Err(error) = chain.unmark_after(vault.store(), vault.head().number).await {
-                    tracing::warn!(%error, "Cannot delete an outdated mark of a fallback chain.");
-                }
-            }
-        }
+        let chains = marked_reliefs(vault.store(), vault.access().cluster()).await;
         Some(Listing { chains, at_ms: now_ms })
     }
 
@@ -110,6 +101,14 @@ impl ReliefChains {
         Listing { chains, at_ms }: Listing,
         mut round: Option<LaterRound<'_>>,
     ) {
+        let chains = match (chains, &mut round) {
+            (Ok(chains), _) => chains,
+            (Err(error), None) => return tracing::warn!(%error, "Cannot look for fallback chains."),
+            (Err(error), Some(round)) => {
+                let text = format!("the fallback chains cannot be listed: {error}");
+                return round.report.warnings.push(text);
+            }
+        };
         self.checked_ms = at_ms..at_ms + CHECK_MS;
         self.has_unmarked = written.is_some();
         self.locked.clear();
@@ -121,8 +120,14 @@ impl ReliefChains {
             let which = (0, chain.relief.cluster);
             let opened = vaults::open_cluster(&context.config, &context.connect, which).await;
             let lacks_key = self.note_access(chain, &opened);
+            if round.is_some()
+                && let Err(error) = chain.delete_stale_marks(vault.chain()).await
+            {
+                tracing::warn!(%error, "Cannot delete an outdated mark of a fallback chain.");
+            }
+            let is_superseded = chain.is_superseded(vault.chain(), vault.head().number).await;
             match &mut round {
-                _ if chain.is_superseded(chain.newest_commit, vault.head().number) => {}
+                _ if is_superseded => {}
                 Some(round) if round.takes_over || !lacks_key => {
                     self.has_unmarked |= !self.supersede(vault, chain, opened, round).await;
                 }
@@ -152,7 +157,7 @@ impl ReliefChains {
         true
     }
 
-    /// Marks a chain, or notes the doubt that forbids it. Gives whether the chain is settled.
+    /// Marks a chain, or notes the doubt that forbids it. Gives whether the chain is marked.
     async fn supersede(
         &mut self,
         vault: &mut Vault,
@@ -161,25 +166,17 @@ impl ReliefChains {
         round: &mut LaterRound<'_>,
     ) -> bool {
         let cluster = chain.relief.cluster;
-        let mut commit = chain.newest_commit;
-        if let Ok(relief) = &opened {
-            // Another agent has added a snapshot during the round.
-            if relief.chain().catalogue().latest().is_some_and(|entry| entry.number > commit) {
-                return false;
-            }
-            commit = commit.max(relief.head().number);
+        let newest = opened.as_ref().ok().and_then(|relief| relief.chain().catalogue().latest());
+        // Another agent has added a snapshot during the round.
+        if newest.is_some_and(|entry| entry.number > chain.newest_commit) {
+            return false;
         }
         let doubt = self.doubt(vault, chain, opened).await;
-        // A mark would also cover a first snapshot that is on its way and then loses its commit.
-        if doubt.is_none() && commit <= 1 {
-            return true;
-        }
         let mut is_marked = round.is_confirmed && (round.takes_over || doubt.is_none());
         if is_marked
-            && let Err(error) =
-                chain.supersede(vault.store(), commit, round.report.entry.number).await
+            && let Err(error) = chain.supersede(vault.chain(), round.report.entry.number).await
         {
-            let text = format!("cannot mark fallback chain {cluster} as superseded: {error}");
+            let text = format!("fallback chain {cluster} cannot be marked as superseded: {error}");
             round.report.warnings.push(text);
             is_marked = false;
         }
@@ -209,12 +206,15 @@ impl ReliefChains {
         opened: Result<Vault, OpenError>,
     ) -> Option<String> {
         let relief = opened.as_ref().map_err(ToString::to_string);
-        let state = match Unmarked::of(vault.store(), chain, relief, vault.head().number).await {
-            Unmarked::Nothing => return None,
-            Unmarked::Unreadable(reason) => return Some(format!("cannot be read ({reason})")),
-            Unmarked::State(state) => state,
+        let state = match ChainContent::of(chain, relief).await {
+            ChainContent::Nothing => return None,
+            ChainContent::Unreadable(reason) => return Some(format!("cannot be read ({reason})")),
+            ChainContent::State(state) => state,
         };
         let reason = match opened {
+            Ok(relief) if has_uncommitted_body(chain, &relief) => {
+                "a further snapshot whose commit is lost or was never written".to_owned()
+            }
             Ok(mut relief)
                 if state.candidate.quality == Quality::Exact && state.incomplete.is_none() =>
             {
@@ -223,7 +223,7 @@ impl ReliefChains {
             }
             _ => "its newest snapshot is damaged".to_owned(),
         };
-        Some(format!("has revision {}, but {reason}", state.candidate.position.revision))
+        Some(format!("has revision {}, and {reason}", state.candidate.position.revision))
     }
 
     /// All alarms of the last check.
@@ -249,6 +249,12 @@ impl ReliefChains {
         );
         Some(Alarm::new(AlarmId::LockedReliefChains, text))
     }
+}
+
+fn has_uncommitted_body(chain: &MarkedRelief, relief: &Vault) -> bool {
+    let entries = relief.chain().catalogue().entries();
+    let known = entries.filter_map(|entry| ObjectId::from_bytes(&entry.body_id).ok());
+    !chain.bodies.is_subset(&BTreeSet::from_iter(known))
 }
 
 fn is_locked(error: &OpenError) -> bool {

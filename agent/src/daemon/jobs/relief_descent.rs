@@ -5,11 +5,14 @@ use holdfast_core::record::KeyValue;
 use holdfast_policies::history::descent::{Descent, KeySpace};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
-use holdfast_vault::snapshot::{ReadOptions, SnapshotError, SnapshotReader};
-use std::cmp::Ordering;
+use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
 use std::collections::HashMap;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+const USERS: [&[u8]; 2] = [AUTH_USERS, AUTH_ROLES];
+/// With the count of their changes, which tells equal users of two moments apart.
+const ALL_AUTH: [&[u8]; 3] = [AUTH, AUTH_USERS, AUTH_ROLES];
 
 /// The results of comparisons, by the bodies of both snapshots. Each has read two whole databases.
 #[derive(Default)]
@@ -32,13 +35,18 @@ impl Comparisons {
             return Ok(Some(format!("the cluster is at revision {}", newest.revision)));
         }
         let earlier = relief.reader(end.number).await?;
-        if lacks_users(&vault.reader(newest.number).await?, &earlier).await? {
-            return Ok(Some("the cluster lacks its changes of users or roles".to_owned()));
-        }
         // Compactions have removed the least from the first snapshot that has reached the chain.
         let first = (vault.chain().catalogue().entries())
             .find(|entry| entry.lineage_id == newest.lineage_id && entry.revision >= end.revision)
             .map_or(newest.number, |entry| entry.number);
+        if !has_same_users(&vault.reader(newest.number).await?, &earlier, &USERS)
+            && !vault
+                .reader(first)
+                .await
+                .is_ok_and(|then| has_same_users(&then, &earlier, &ALL_AUTH))
+        {
+            return Ok(Some("the cluster has other users or roles".to_owned()));
+        }
         let descent = match self.descent(vault, first, &earlier).await {
             Err(_) if first != newest.number => self.descent(vault, newest.number, &earlier).await,
             descent => descent,
@@ -95,28 +103,12 @@ async fn key_space(reader: &SnapshotReader, revision: i64) -> Result<KeySpace, F
     reading.await?
 }
 
-/// A change of users or roles raises no revision of the keys, but has a counter of its own.
-async fn lacks_users(
-    later: &SnapshotReader,
-    earlier: &SnapshotReader,
-) -> Result<bool, SnapshotError> {
-    let digests = |reader: &SnapshotReader| {
+/// etcd keeps no history of users and roles, so only equal ones prove anything.
+fn has_same_users(one: &SnapshotReader, other: &SnapshotReader, buckets: &[&[u8]]) -> bool {
+    let users = |reader: &SnapshotReader| {
         let filled = reader.buckets().iter().filter(|bucket| bucket.entry_count > 0);
-        let users = filled.filter(|bucket| [AUTH_USERS, AUTH_ROLES].contains(&&bucket.name[..]));
-        Vec::from_iter(users.map(|bucket| bucket.sha256.clone()))
+        let named = filled.filter(|bucket| buckets.contains(&&bucket.name[..]));
+        (reader.facts().auth_enabled, Vec::from_iter(named.map(|bucket| bucket.sha256.clone())))
     };
-    let is_login_lost = earlier.facts().auth_enabled && !later.facts().auth_enabled;
-    Ok(match auth_revision(later).await?.cmp(&auth_revision(earlier).await?) {
-        Ordering::Greater => false,
-        _ => is_login_lost || digests(later) != digests(earlier),
-    })
-}
-
-async fn auth_revision(reader: &SnapshotReader) -> Result<u64, SnapshotError> {
-    let Some(auth) = reader.buckets().iter().find(|bucket| bucket.name == AUTH) else {
-        return Ok(0);
-    };
-    let entries = reader.bucket(auth).await?;
-    let revision = entries.iter().find(|entry| entry.key == b"authRevision"[..]);
-    Ok(revision.and_then(|entry| entry.value[..].try_into().ok()).map_or(0, u64::from_be_bytes))
+    users(one) == users(other)
 }

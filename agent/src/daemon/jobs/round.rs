@@ -86,7 +86,7 @@ impl Worker {
             return Ok(report);
         }
         let takes_over = self.request == Some(RoundRequest::TakeOver);
-        self.keyless.earlier.has_unmarked |= takes_over;
+        self.keyless.earlier.has_unmarked |= self.request.is_some();
         let listing = self.list_relief_chains(now_ms).await;
         let state = self.mark_unverified();
         let Worker { context, vault, keyless, link, checksums, .. } = self;

@@ -51,6 +51,12 @@ impl Situation {
     }
 }
 
+impl Details {
+    pub(super) fn has_fallback_chain(&self) -> bool {
+        self.stores.iter().any(|store| store.holder == Holder::FallbackChain)
+    }
+}
+
 /// The members and the stores. Of equal states, this node's comes first, and then the vault's.
 pub(in crate::recover) fn candidates(seen: &Situation, details: &Details) -> Vec<Candidate> {
     let running = |name: &str, data: &Data| {

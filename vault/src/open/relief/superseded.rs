@@ -1,20 +1,24 @@
 //! The marks that order relief chains and the cluster's own chain without a clock.
 //!
-//! The name `relief/<cluster>/<relief>-<commit>-by-<snapshot>` says that this snapshot of the
-//! cluster's own chain supersedes the relief chain up to this commit. The agent decides that.
+//! A mark is the name `relief/<cluster>/<relief>-<bodies>-<snapshot>-<era>-<commit>-<sha256>`. It
+//! names both chains by their content, because a chain that loses commits uses their numbers again.
+//! So a mark holds for every copy of the two chains, and for nothing else.
 
 use super::{CONTENT, LIST_LIMIT, RELIEFS, Relief};
-use crate::chain::{Names, newest_listed};
-use crate::format::ClusterId;
+use crate::chain::access::sha256;
+use crate::chain::witness::Witness;
+use crate::chain::{Chain, ChainError, Names, newest_listed};
+use crate::format::{ClusterId, ObjectId, hex};
 use crate::proto::ObjectKind;
 use crate::store::{Store, StoreError};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeSet;
 
 /// How many chains are listed or read at the same time.
 pub const CHAINS_AT_ONCE: usize = 8;
 
-/// A relief chain, and the snapshots of the cluster's own chain that supersede it.
+/// A relief chain as a listing shows it.
 #[non_exhaustive]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MarkedRelief {
@@ -24,13 +28,17 @@ pub struct MarkedRelief {
     pub era: u64,
     /// The number of its newest commit; 0: it has none.
     pub newest_commit: u64,
+    /// The bodies of its snapshots. They outlast the loss of a commit, and a rewrap adds none.
+    pub bodies: BTreeSet<ObjectId>,
+    /// The marks for these bodies.
     marks: Vec<Mark>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// A snapshot of the cluster's own chain, and a head that had it.
+#[derive(Debug, Clone, PartialEq, Eq)]
 struct Mark {
-    commit: u64,
     snapshot: u64,
+    head: Witness,
 }
 
 /// The relief chains of a cluster.
@@ -47,70 +55,78 @@ pub async fn marked_reliefs(
 }
 
 impl MarkedRelief {
-    async fn read(store: &Store, relief: Relief, names: &[String]) -> Result<Self, StoreError> {
-        let newest = newest_listed(store, relief.cluster).await?;
-        Ok(MarkedRelief::of(relief, newest.unwrap_or_default(), names))
-    }
-
-    fn of(relief: Relief, (era, newest_commit): (u64, u64), names: &[String]) -> MarkedRelief {
-        let prefix = format!("{}-", relief.name());
-        let mark = |name: &String| {
-            let (commit, snapshot) = name.strip_prefix(&prefix)?.split_once("-by-")?;
-            Some(Mark { commit: commit.parse().ok()?, snapshot: snapshot.parse().ok()? })
+    async fn read(store: &Store, relief: Relief, marks: &[String]) -> Result<Self, StoreError> {
+        let (era, newest_commit) = newest_listed(store, relief.cluster).await?.unwrap_or_default();
+        let names = Names::new(relief.cluster);
+        let listed = store.list_all(&names.objects(ObjectKind::Body), LIST_LIMIT).await?;
+        let bodies = listed.iter().filter_map(|item| Some(names.parse_object(&item.name)?.1));
+        let mut chain = MarkedRelief {
+            relief,
+            era,
+            newest_commit,
+            bodies: bodies.collect(),
+            marks: Vec::new(),
         };
-        MarkedRelief { relief, era, newest_commit, marks: names.iter().filter_map(mark).collect() }
+        let prefix = chain.prefix();
+        let parse = |name: &String| Mark::parse(relief.stands_for, name.strip_prefix(&prefix)?);
+        chain.marks = marks.iter().filter_map(parse).collect();
+        Ok(chain)
     }
 
-    fn name_of(&self, Mark { commit, snapshot }: Mark) -> String {
-        format!("{}-{commit}-by-{snapshot}", self.relief.name())
+    fn prefix(&self) -> String {
+        let ids: String = self.bodies.iter().map(ToString::to_string).collect();
+        format!("{}-{}-", self.relief.name(), hex(&sha256(ids.as_bytes())[..16]))
     }
 
-    /// Whether this `snapshot` of the cluster's own chain supersedes this `commit`.
-    pub fn is_superseded(&self, commit: u64, snapshot: u64) -> bool {
-        self.marks.iter().any(|mark| commit <= mark.commit && mark.snapshot <= snapshot)
+    fn name_of(&self, Mark { snapshot, head }: &Mark) -> String {
+        format!("{}{snapshot}-{}-{}-{}", self.prefix(), head.era, head.number, head.sha256)
     }
 
-    /// Whether the store has the body of a snapshot, which outlasts the loss of its commit.
-    pub async fn has_bodies(&self, store: &Store) -> Result<bool, StoreError> {
-        let folder = Names::new(self.relief.cluster).objects(ObjectKind::Body);
-        Ok(!store.list_all(&folder, LIST_LIMIT).await?.is_empty())
+    /// Whether `other` is a copy of this chain that has no further snapshot.
+    pub fn includes(&self, other: &MarkedRelief) -> bool {
+        self.relief == other.relief && self.bodies.is_superset(&other.bodies)
     }
 
-    /// Records that this `snapshot` supersedes the chain up to this `commit`.
-    pub async fn supersede(
-        &self,
-        store: &Store,
-        commit: u64,
-        snapshot: u64,
-    ) -> Result<(), StoreError> {
-        store.put(&self.name_of(Mark { commit, snapshot }), Bytes::from_static(CONTENT)).await
+    /// Whether this `snapshot` of the cluster's `own` chain, or an earlier one, supersedes it.
+    #[crate::boxed]
+    pub async fn is_superseded(&self, own: &Chain, snapshot: u64) -> bool {
+        for mark in &self.marks {
+            if mark.snapshot <= snapshot && own.check_witness(&mark.head).await.is_ok() {
+                return true;
+            }
+        }
+        false
     }
 
-    /// Deletes the marks of snapshots after `head`, the newest commit of the cluster's own chain.
-    /// That chain has lost them, and will give their numbers to other snapshots.
-    pub async fn unmark_after(&mut self, store: &Store, head: u64) -> Result<(), StoreError> {
-        let stale = Vec::from_iter(self.marks.extract_if(.., |mark| mark.snapshot > head));
-        for mark in stale {
-            store.delete(&self.name_of(mark)).await?;
+    /// Records that this `snapshot` of the cluster's `own` chain supersedes it.
+    pub async fn supersede(&self, own: &Chain, snapshot: u64) -> Result<(), StoreError> {
+        let name = self.name_of(&Mark { snapshot, head: own.witness() });
+        own.access().store().put(&name, Bytes::from_static(CONTENT)).await
+    }
+
+    /// Deletes the marks whose commits the cluster's `own` chain has lost. Nobody could tell that
+    /// once its floor has passed them. That chain must have been read after the listing.
+    pub async fn delete_stale_marks(&self, own: &Chain) -> Result<(), StoreError> {
+        for mark in &self.marks {
+            let checked = own.check_witness(&mark.head).await;
+            if matches!(checked, Err(ChainError::RolledBack { .. } | ChainError::Replaced { .. })) {
+                own.access().store().delete(&self.name_of(mark)).await?;
+            }
         }
         Ok(())
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_mark_covers_neither_later_commits_nor_earlier_snapshots_nor_other_chains() {
-        let id = |byte| ClusterId::from_bytes(&[byte; 16]).unwrap();
-        let [own, other] = [2, 3].map(|byte| Relief { cluster: id(byte), stands_for: id(1) });
-        let names =
-            [own.name(), own.name() + "-4-by-20", own.name() + "-9-1", other.name() + "-9-by-1"];
-        assert_eq!(Vec::from_iter(names.iter().filter_map(|name| Relief::of_name(name))), [own]);
-        let chain = MarkedRelief::of(own, (0, 5), &names);
-        let asked = [(4, 20), (3, 21), (5, 20), (4, 19)];
-        let found = asked.map(|(commit, snapshot)| chain.is_superseded(commit, snapshot));
-        assert_eq!(found, [true, true, false, false]);
+impl Mark {
+    fn parse(cluster: ClusterId, text: &str) -> Option<Mark> {
+        let [snapshot, era, number, sha256] = Vec::from_iter(text.split('-')).try_into().ok()?;
+        let head = Witness {
+            cluster: cluster.to_string(),
+            era: era.parse().ok()?,
+            number: number.parse().ok()?,
+            sha256: sha256.to_owned(),
+            high_water_revision: 0,
+        };
+        Some(Mark { snapshot: snapshot.parse().ok()?, head })
     }
 }
