@@ -32,7 +32,7 @@ use holdfast_vault::keys::{
     EncryptionConfig, ProviderConfig, Providers, Recipient, RecoveryKey, RecoveryTextError,
     Sealing, read_encryption_config,
 };
-use holdfast_vault::relief::{ListedRelief, begun_since, key_service_away, reliefs};
+use holdfast_vault::relief::{ListedRelief, begun_since, key_service_away};
 use holdfast_vault::store::Address;
 use holdfast_vault::vault::Vault;
 use holdfast_vault::{Store, StoreError, StoreOptions};
@@ -399,16 +399,6 @@ pub(crate) async fn open_knowing(
     if let Some(text) = place.cluster.filter(|text| !vault.is_selected_by(text)) {
         let remembered = vault.access().cluster().to_string();
         return Err(OpenError::OtherCluster { remembered, found: text });
-    }
-    for relief in reliefs(vault.store()).await? {
-        if relief.stands_for == vault.access().cluster() {
-            let cluster = relief.cluster;
-            tracing::warn!(
-                %cluster,
-                "Snapshots from a time without the KMS lie in a fallback chain; list them \
-                 with `holdfast snapshots --cluster`."
-            );
-        }
     }
     Ok(vault)
 }

@@ -120,20 +120,18 @@ async fn of_stores(
             Err(_) => {}
         }
     }
-    let is_read = |chain: &MarkedRelief| chain.relief.cluster == vault.access().cluster();
     let own_chain = match vault.relief_of() {
         None => Some((vault, state)),
         Some(_) => copies[0].opened.as_ref().ok().map(|(own, state)| (own, state)),
     };
-    let mut is_superseded = false;
     if let Some((own, state)) = own_chain {
-        let superseded = remove_superseded(&mut listed, own, state.selected.number).await;
-        is_superseded = superseded.iter().any(is_read);
+        remove_superseded(&mut listed, own, state.selected.number).await;
     }
+    let is_read = |chain: &MarkedRelief| chain.relief.cluster == vault.access().cluster();
     if let Some(read) = listed.iter().map(|one| one.chain.clone()).find(is_read) {
         listed.retain(|one| !read.includes(&one.chain));
     }
-    all.extend(copies.iter().map(|copy| copy.candidate(vault, is_superseded)));
+    all.extend(copies.iter().map(|copy| copy.candidate(vault, places.own)));
     let deadline = Instant::now() + places.timeout;
     let revision = state.candidate.position.revision;
     all.extend(Fallbacks { own: places.own, deadline, revision }.candidates(&listed).await);
@@ -199,8 +197,8 @@ impl<'a> OtherStore<'a> {
         OtherStore { place, opened, chains }
     }
 
-    /// `is_superseded`: the `vault` that is read is a fallback chain with a mark.
-    fn candidate(&self, vault: &Vault, is_superseded: bool) -> Candidate {
+    /// What it offers to somebody who reads this `vault` in their `own` store.
+    fn candidate(&self, vault: &Vault, own: &VaultPlace) -> Candidate {
         let address = self.place.address.to_string();
         let role = if self.place.store_number == 0 { "vault" } else { "replica" };
         let (copy, state) = match &self.opened {
@@ -209,18 +207,24 @@ impl<'a> OtherStore<'a> {
                 let text = format!(
                     "the {role} {address} may have a newer state, but cannot be read: {error}"
                 );
-                return unknown(Holder::Replica, &address, Quality::Unreachable, text);
+                let is_own = self.place.address == own.address;
+                let quality = if is_own { Quality::Unreadable } else { Quality::Unreachable };
+                return unknown(Holder::Replica, &address, quality, text);
             }
         };
         let (mut candidate, newer) = offered(Holder::Replica, state);
-        let cluster = vault.relief_of().map(|own| format!(" and --cluster {own}"));
-        candidate.timeline = match cluster {
-            None => timeline_of(copy.head(), vault.head()),
-            Some(_) if is_superseded => Timeline::Later,
-            Some(_) => Timeline::Current,
-        };
-        let cluster = cluster.unwrap_or_default();
-        candidate.text = format!("the {role} {address} {newer}: choose it with --from{cluster}");
+        candidate.timeline = timeline_of(copy.head(), vault.head());
+        candidate.text = format!("the {role} {address} {newer}: choose it with --from");
+        if let Some(cluster) = vault.relief_of() {
+            // Revisions give no order between the two chains.
+            candidate.timeline = Timeline::Later;
+            candidate.text = format!(
+                "the {role} {address} has revision {} of {}, which this fallback chain may not \
+                 continue: choose it with --cluster {cluster}",
+                candidate.position.revision,
+                text::time(state.time_ms)
+            );
+        }
         candidate
     }
 }

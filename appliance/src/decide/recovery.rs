@@ -258,6 +258,11 @@ fn question(objection: &Candidate, revision: i64, vault: &VaultState) -> String 
         Holder::Replica => format!(
             "the vault gives revision {stored}, but the replica {name} has revision {own} ({HEAL})"
         ),
+        Holder::FallbackChain if !name.is_empty() => format!(
+            "the vault gives revision {stored}, but a fallback chain may have later writes (once \
+             the cluster serves, `holdfast revert '' --prefix --prune --cluster {name} --snapshot \
+             latest --other-cluster` returns to its keys)"
+        ),
         _ => format!("the vault gives revision {stored}, but {}", objection.text),
     }
 }

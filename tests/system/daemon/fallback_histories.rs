@@ -200,7 +200,7 @@ impl History {
         let Some(chain) = self.chains.last().filter(|chain| chain.is_rewrapped) else { return };
         _ = fs::remove_dir_all(self.site.path("restored"));
         let objections = self.objections(&format!(" --cluster {}", chain.id)).await;
-        assert!(!chain.is_superseded || objections.contains("but the vault"), "{objections}");
+        assert!(objections.contains("but the vault"), "{objections}");
         for other in self.chains.iter().filter(|other| other.id != chain.id) {
             assert_eq!(objections.contains(&other.id), !other.is_superseded, "{objections}");
         }
@@ -212,6 +212,7 @@ impl History {
     async fn back_up(&mut self, takes_over: bool) {
         let line = if takes_over { "agent --once --take-over" } else { "agent --once" };
         let output = configured(&self.site, line).await;
+        let takes_over = takes_over && !output.out.contains("history differs from the vault's");
         // An old disk from before a take-over is refused.
         let is_stored =
             output.succeeded && output.out.lines().any(|line| line.starts_with("snapshot"));
@@ -334,5 +335,6 @@ async fn only_a_take_over_gives_up_lost_roles_and_commits() {
     use Step::*;
     let roles = [AddRole, BackupWithoutKms, StartOnOldDisk, AddRole, AddRole];
     let commits = [BackupWithoutKms, LoseCommits, BackupWithoutKms, LoseLastCommit];
-    History::run(&[&roles[..], &commits, &[Rewrap, Backup, RestoreChain, TakeOver]].concat()).await;
+    let answers = [Rewrap, Backup, RestoreChain, TakeOver, TakeOver];
+    History::run(&[&roles[..], &commits, &answers].concat()).await;
 }

@@ -18,11 +18,10 @@ use crate::vaults::{self, OpenError};
 use holdfast_policies::choice::Quality;
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::{ChainError, Names};
-use holdfast_vault::format::{ClusterId, ObjectId};
+use holdfast_vault::format::ClusterId;
 use holdfast_vault::init::VaultError;
 use holdfast_vault::relief::superseded::{MarkedRelief, marked_reliefs};
 use holdfast_vault::{Store, StoreError, Vault};
-use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// The time between two checks of all relief chains.
@@ -65,7 +64,7 @@ pub(super) struct LaterRound<'a> {
     pub(super) report: &'a mut RoundReport,
     /// Whether a quorum has confirmed its snapshot since the listing.
     pub(super) is_confirmed: bool,
-    /// `--take-over`.
+    /// Whether a person gives up the chains with `--take-over`.
     pub(super) takes_over: bool,
 }
 
@@ -187,9 +186,9 @@ impl ReliefChains {
             )),
             Some(doubt) => {
                 let text = format!(
-                    "the cluster may have lost writes: fallback chain {cluster} {doubt}. Restore \
-                     it with --cluster {cluster}, or run `holdfast backup --take-over` to do \
-                     without it"
+                    "the cluster may have lost writes: fallback chain {cluster} {doubt}. Look at \
+                     it with `holdfast ls --cluster {cluster}`. If nothing is missing, run \
+                     `holdfast backup --take-over`; otherwise restore from that chain"
                 );
                 self.doubts.push(Alarm::new(AlarmId::NewLineage, text));
             }
@@ -252,9 +251,7 @@ impl ReliefChains {
 }
 
 fn has_uncommitted_body(chain: &MarkedRelief, relief: &Vault) -> bool {
-    let entries = relief.chain().catalogue().entries();
-    let known = entries.filter_map(|entry| ObjectId::from_bytes(&entry.body_id).ok());
-    !chain.bodies.is_subset(&BTreeSet::from_iter(known))
+    chain.bodies.iter().any(|body| !relief.chain().state().objects().contains_key(body))
 }
 
 fn is_locked(error: &OpenError) -> bool {

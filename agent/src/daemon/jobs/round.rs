@@ -93,7 +93,10 @@ impl Worker {
         let vault = vault.as_mut().expect("the vault was opened above");
         let mut round = Round::new(context, link, checksums, state, now_ms);
         round.takes_over = takes_over;
+        let lineage = vault.head().lineage.clone();
         let mut report = run_or_store_waiting(&round, vault, keyless.waiting.as_ref()).await?;
+        // A take-over that has begun a lineage, as after a recovery, answers no second question.
+        let takes_over = takes_over && (lineage.is_none() || vault.head().lineage == lineage);
         // A stream that has waited may be older than a fallback chain.
         let is_confirmed = round.has_stored_confirmed.get() && keyless.waiting.is_none();
         report.warnings.extend(context.config.window_problem(vault).map(str::to_owned));

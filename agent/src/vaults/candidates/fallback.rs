@@ -47,19 +47,18 @@ pub(super) struct ListedChain<'a> {
 }
 
 /// Removes the chains that this `snapshot` of the cluster's `own` chain supersedes, with their
-/// copies in other stores, and gives them.
+/// copies in other stores.
 pub(super) async fn remove_superseded(
     listed: &mut Vec<ListedChain<'_>>,
     own: &Vault,
     snapshot: u64,
-) -> Vec<MarkedRelief> {
+) {
     let checked = stream::iter(listed.iter()).map(|ListedChain { chain, .. }| async move {
         chain.is_superseded(own.chain(), snapshot).await.then(|| chain.clone())
     });
     let superseded: Vec<_> =
         checked.buffered(CHAINS_AT_ONCE).flat_map(stream::iter).collect().await;
     listed.retain(|one| !superseded.iter().any(|chain| chain.includes(&one.chain)));
-    superseded
 }
 
 /// Compares fallback chains with the state that would be used.
@@ -97,6 +96,7 @@ impl Fallbacks<'_> {
         };
         let (mut candidate, newer) = offered(Holder::FallbackChain, &state);
         let (revision, used) = (candidate.position.revision, self.revision);
+        candidate.name = id;
         candidate.text = if revision > used {
             format!("a fallback chain {newer}: {advice}")
         } else {
