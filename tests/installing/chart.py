@@ -30,8 +30,9 @@ class Refused(Exception):
 
 def template(chart, *flags, values="", image="holdfast"):
     # A helm that is built from its module assumes Kubernetes 1.20.
-    command = [HELM, "template", "backups", chart, "--kube-version", "1.34.0", *flags]
+    command = [HELM, "template", "backups", chart, "--kube-version", "1.34.0"]
     command += ["--set", f"image.repository={image}"] * bool(image)
+    command += flags
     done = subprocess.run(command, input=values, capture_output=True, text=True, check=False)
     if done.returncode:
         raise Refused(done.stderr)
@@ -259,6 +260,13 @@ class Chart(unittest.TestCase):
         for chart in CHART, CHART.with_name("holdfast-etcd"):
             with self.assertRaisesRegex(Refused, "set image.repository: no registry has"):
                 template(chart, "--set", "config.vault.url=s3://backups/prod", image="")
+
+    def test_the_image_of_the_etcd_chart_is_a_name(self):
+        chart = CHART.with_name("holdfast-etcd")
+        values = "config.vault.url=s3://backups/prod,image.repository="
+        self.assertIn('"example.com:5000/a_b:', template(chart, "--set", values + "example.com:5000/a_b"))
+        with self.assertRaisesRegex(Refused, "repository"):
+            template(chart, "--set", values + 'a" b')
 
     def test_command_of_the_notes_makes_a_vault(self):
         # `helm template` leaves the notes out.
