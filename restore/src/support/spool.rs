@@ -275,7 +275,10 @@ impl Spool {
     /// the last one of the spool.
     fn open_run(&self, first: u64, out: &mut [u8], sealed: &mut Vec<u8>) -> io::Result<()> {
         let blocks = out.len().div_ceil(BLOCK_BYTES);
-        sealed.resize(out.len() + blocks * TAG_BYTES, 0);
+        let length = out.len() + blocks * TAG_BYTES;
+        // The buffer never shrinks, or it would be filled with zeros again for each longer run.
+        sealed.resize(sealed.len().max(length), 0);
+        let sealed = &mut sealed[..length];
         self.file.read_exact_at(sealed, first * SEALED_BYTES as u64)?;
         let numbered = (first..).zip(sealed.chunks(SEALED_BYTES));
         for ((number, sealed), plain) in numbered.zip(out.chunks_mut(BLOCK_BYTES)) {
