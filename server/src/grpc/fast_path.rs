@@ -22,7 +22,7 @@ use super::frames::HEADER_BYTES;
 use super::methods::Method;
 
 /// The header for compression; compressed messages take the general path.
-const ENCODING: &str = "grpc-encoding";
+const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 /// The trailer of a complete response.
 const STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
@@ -61,11 +61,12 @@ where
         let text = format!("grpc: message too large ({length} bytes)");
         Status::resource_exhausted(text)
     })?;
-    let mut frame = BytesMut::with_capacity(HEADER_BYTES + length);
+    // Varints are written byte by byte, which costs a call for each with `BytesMut`.
+    let mut frame = Vec::with_capacity(HEADER_BYTES + length);
     frame.put_u8(0);
     frame.put_u32(prefix);
     answer.encode(&mut frame).map_err(|error| Status::internal(error.to_string()))?;
-    Ok(frame.freeze())
+    Ok(frame.into())
 }
 
 /// Whether the message is uncompressed.

@@ -2,14 +2,14 @@
 
 use crate::grpc::Refusal;
 use holdfast_core::auth::token::{METADATA, bearer};
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// The header that requires a leader, and its value.
-const LEADER: (&str, &str) = ("hasleader", "true");
+/// The header that requires a leader. Unlike a string, a name is not parsed at each lookup.
+const LEADER: HeaderName = HeaderName::from_static("hasleader");
 /// The client's API version.
-const VERSION: &str = "client-api-version";
+const VERSION: HeaderName = HeaderName::from_static("client-api-version");
 
 /// The other side of a connection; in the extensions of every request.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -38,7 +38,7 @@ pub fn token(headers: &HeaderMap) -> Option<&str> {
 
 /// Whether the client requires a leader.
 pub fn wants_leader(headers: &HeaderMap) -> bool {
-    headers.get(LEADER.0).is_some_and(|value| value.as_bytes() == LEADER.1.as_bytes())
+    headers.get(LEADER).is_some_and(|value| value == "true")
 }
 
 /// The client's API version, or `unknown`.

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use holdfast_api::etcdserverpb::WatchResponse;
 use holdfast_api::mvccpb::Event;
 use prost::Message;
@@ -43,11 +43,11 @@ impl SharedEvents {
     pub fn encoded(&self) -> &Bytes {
         self.encoded.get_or_init(|| {
             let around = TAG_BYTES + prost::length_delimiter_len(self.size_bytes);
-            let mut all = BytesMut::with_capacity(self.size_bytes + self.events.len() * around);
+            let mut all = Vec::with_capacity(self.size_bytes + self.events.len() * around);
             for event in &self.events {
                 prost::encoding::message::encode(EVENTS_FIELD, event, &mut all);
             }
-            all.freeze()
+            all.into()
         })
     }
 

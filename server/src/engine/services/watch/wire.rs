@@ -115,8 +115,10 @@ impl Encoder for WatchCodec {
     type Error = Status;
 
     fn encode(&mut self, answer: Outgoing, to: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        to.reserve(answer.head.encoded_len() + answer.events.len());
-        answer.head.encode(to).map_err(|error| Status::internal(error.to_string()))?;
+        // Varints are written byte by byte, which would cost a call for each with `to`.
+        let head = answer.head.encode_to_vec();
+        to.reserve(head.len() + answer.events.len());
+        to.put_slice(&head);
         to.put_slice(&answer.events);
         Ok(())
     }
