@@ -8,16 +8,17 @@ use fallback::{Fallbacks, ListedChain, remove_superseded};
 use futures::future::join_all;
 use holdfast_policies::choice::{self, Candidate, Holder, Position, Quality, Timeline};
 use holdfast_restore::candidates::{DefaultState, find_default_state};
+use holdfast_restore::plan::shell_line;
 use holdfast_restore::text;
 use holdfast_vault::format::ClusterId;
 use holdfast_vault::proto::Commit;
 use holdfast_vault::relief::superseded::{MarkedRelief, marked_reliefs};
-use holdfast_vault::{StoreError, Vault, VaultError, VaultOptions};
+use holdfast_vault::{Vault, VaultError, VaultOptions};
 use std::error::Error;
 use std::time::Duration;
 use tokio::time::Instant;
 
-type Failure = Box<dyn Error + Send + Sync>;
+pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
 /// Where states of the vault's cluster can lie.
 #[non_exhaustive]
@@ -70,17 +71,15 @@ pub async fn collect<E>(
     own: impl Future<Output = Result<DefaultState, E>>,
     spooled: impl Future<Output = Option<i64>>,
 ) -> Result<Collected, E> {
-    // Beside a fallback chain, the cluster's own chain in the same store is a candidate too.
     let cluster = vault.relief_of().unwrap_or(vault.access().cluster());
-    let stores = vault.relief_of().map(|_| places.own).into_iter().chain(places.others);
     let deadline = Instant::now() + places.timeout;
-    let copies = join_all(stores.map(|place| OtherStore::read(place, cluster, deadline)));
-    let chains = marked_reliefs(vault.store(), cluster);
-    let (state, copies, chains, spooled) = futures::join!(own, copies, chains, spooled);
+    let others = places.others.iter().map(|place| StoreContent::other(place, cluster, deadline));
+    let read = StoreContent::own(vault, places.own, deadline);
+    let (state, read, others, spooled) = futures::join!(own, read, join_all(others), spooled);
     let state = state?;
     let mut all = vec![state.candidate.clone()];
     all.extend(state.incomplete.clone());
-    all.extend(Box::pin(of_stores((vault, &state), places, chains, &copies)).await);
+    all.extend(Box::pin(of_stores((vault, &state), places.timeout, &read, &others)).await);
     all.extend(spooled.map(|revision| {
         let mut spool = Candidate::new(Holder::Spool, "", Position::new(revision, 0));
         spool.text = format!(
@@ -95,34 +94,20 @@ pub async fn collect<E>(
 /// The candidates of the other stores, and of the fallback chains in all stores.
 async fn of_stores(
     (vault, state): (&Vault, &DefaultState),
-    places: &Places<'_>,
-    own_chains: Result<Vec<MarkedRelief>, StoreError>,
-    copies: &[OtherStore<'_>],
+    timeout: Duration,
+    own: &StoreContent<'_>,
+    others: &[StoreContent<'_>],
 ) -> Vec<Candidate> {
-    let mut all = Vec::new();
+    let stores = || [own].into_iter().chain(others);
+    let mut all = Vec::from_iter(stores().filter_map(StoreContent::unlisted));
     let mut listed = Vec::new();
-    match own_chains {
-        Ok(chains) => {
-            listed.extend(chains.into_iter().map(|chain| ListedChain { place: places.own, chain }));
-        }
-        Err(error) => all.push(unlisted(places.own, Quality::Unreadable, &error)),
+    for store in stores() {
+        let chains = store.chains.iter().flatten().cloned();
+        listed.extend(chains.map(|chain| ListedChain { store, chain }));
     }
-    for copy in copies.iter().filter(|copy| copy.place.address != places.own.address) {
-        let place = copy.place;
-        match &copy.chains {
-            Ok(chains) => {
-                listed.extend(chains.iter().cloned().map(|chain| ListedChain { place, chain }));
-            }
-            Err(error) if copy.opened.is_ok() => {
-                all.push(unlisted(place, Quality::Unreachable, error.as_ref()));
-            }
-            // One warning is enough for a store that gives no answer at all.
-            Err(_) => {}
-        }
-    }
-    let own_chain = match vault.relief_of() {
+    let own_chain = match &own.opened {
         None => Some((vault, state)),
-        Some(_) => copies[0].opened.as_ref().ok().map(|(own, state)| (own, state)),
+        Some(opened) => opened.as_ref().ok().map(|(own, state)| (own, state)),
     };
     if let Some((own, state)) = own_chain {
         remove_superseded(&mut listed, own, state.selected.number).await;
@@ -131,16 +116,11 @@ async fn of_stores(
     if let Some(read) = listed.iter().map(|one| one.chain.clone()).find(is_read) {
         listed.retain(|one| !read.includes(&one.chain));
     }
-    all.extend(copies.iter().map(|copy| copy.candidate(vault, places.own)));
-    let deadline = Instant::now() + places.timeout;
+    all.extend(stores().filter_map(|store| store.candidate(vault)));
+    let deadline = Instant::now() + timeout;
     let revision = state.candidate.position.revision;
-    all.extend(Fallbacks { own: places.own, deadline, revision }.candidates(&listed).await);
+    all.extend(Fallbacks { deadline, revision }.candidates(&listed).await);
     all
-}
-
-fn unlisted(place: &VaultPlace, quality: Quality, error: &dyn Error) -> Candidate {
-    let text = format!("cannot look for fallback chains in {}: {error}", place.address);
-    unknown(Holder::FallbackChain, "", quality, text)
 }
 
 /// Opens a cluster in a store.
@@ -176,40 +156,78 @@ fn offered(holder: Holder, state: &DefaultState) -> (Candidate, String) {
 }
 
 /// What a store holds of the cluster.
-struct OtherStore<'a> {
+struct StoreContent<'a> {
     place: &'a VaultPlace,
-    /// The cluster's own chain.
-    opened: Result<(Vault, DefaultState), Failure>,
+    /// Whether the vault that is read lies here.
+    is_own: bool,
+    /// The cluster's own chain, unless that is the vault that is read.
+    opened: Option<Result<(Vault, DefaultState), Failure>>,
     /// Its fallback chains, which open without that chain.
     chains: Result<Vec<MarkedRelief>, Failure>,
 }
 
-impl<'a> OtherStore<'a> {
-    async fn read(place: &'a VaultPlace, cluster: ClusterId, deadline: Instant) -> OtherStore<'a> {
-        let opening = Box::pin(async {
-            let copy = open_in(place, cluster).await?;
-            let state = find_default_state(&copy).await?;
-            Ok((copy, state))
-        });
+#[holdfast_vault::boxed(?Send)]
+async fn open_with_state(
+    place: &VaultPlace,
+    cluster: ClusterId,
+) -> Result<(Vault, DefaultState), Failure> {
+    let vault = open_in(place, cluster).await?;
+    let state = find_default_state(&vault).await?;
+    Ok((vault, state))
+}
+
+impl<'a> StoreContent<'a> {
+    async fn own(vault: &Vault, place: &'a VaultPlace, deadline: Instant) -> StoreContent<'a> {
+        let cluster = vault.relief_of().unwrap_or(vault.access().cluster());
+        let opening =
+            async { Some(by_deadline(deadline, open_with_state(place, vault.relief_of()?)).await) };
+        let (opened, chains) = futures::join!(opening, marked_reliefs(vault.store(), cluster));
+        StoreContent { place, is_own: true, opened, chains: chains.map_err(Failure::from) }
+    }
+
+    async fn other(
+        place: &'a VaultPlace,
+        cluster: ClusterId,
+        deadline: Instant,
+    ) -> StoreContent<'a> {
+        let opening = open_with_state(place, cluster);
         let listing = async { Ok(marked_reliefs(&place.store(false)?, cluster).await?) };
         let (opened, chains) =
             futures::join!(by_deadline(deadline, opening), by_deadline(deadline, listing));
-        OtherStore { place, opened, chains }
+        StoreContent { place, is_own: false, opened: Some(opened), chains }
     }
 
-    /// What it offers to somebody who reads this `vault` in their `own` store.
-    fn candidate(&self, vault: &Vault, own: &VaultPlace) -> Candidate {
+    /// Only a failure of the own store blocks a recovery.
+    fn failure_quality(&self) -> Quality {
+        if self.is_own { Quality::Unreadable } else { Quality::Unreachable }
+    }
+
+    /// How to read one of its chains.
+    fn advice(&self, chain: ClusterId) -> String {
+        let address = shell_line(&[self.place.address.to_string()]);
+        let from = if self.is_own { String::new() } else { format!(" --from {address}") };
+        format!("choose it with{from} --cluster {chain}")
+    }
+
+    /// Stands for its fallback chains if they cannot be listed.
+    fn unlisted(&self) -> Option<Candidate> {
+        // One line is enough for a store that gives no answer at all.
+        let error = self.chains.as_ref().err().filter(|_| !matches!(self.opened, Some(Err(_))))?;
+        let text = format!("cannot look for fallback chains in {}: {error}", self.place.address);
+        Some(unknown(Holder::FallbackChain, "", self.failure_quality(), text))
+    }
+
+    /// What the cluster's own chain in it offers to somebody who reads this `vault`.
+    fn candidate(&self, vault: &Vault) -> Option<Candidate> {
         let address = self.place.address.to_string();
         let role = if self.place.store_number == 0 { "vault" } else { "replica" };
-        let (copy, state) = match &self.opened {
+        let (copy, state) = match self.opened.as_ref()? {
             Ok(opened) => opened,
             Err(error) => {
                 let text = format!(
                     "the {role} {address} may have a newer state, but cannot be read: {error}"
                 );
-                let is_own = self.place.address == own.address;
-                let quality = if is_own { Quality::Unreadable } else { Quality::Unreachable };
-                return unknown(Holder::Replica, &address, quality, text);
+                return Some(unknown(Holder::Replica, &address, self.failure_quality(), text));
             }
         };
         let (mut candidate, newer) = offered(Holder::Replica, state);
@@ -220,12 +238,13 @@ impl<'a> OtherStore<'a> {
             candidate.timeline = Timeline::Later;
             candidate.text = format!(
                 "the {role} {address} has revision {} of {}, which this fallback chain may not \
-                 continue: choose it with --cluster {cluster}",
+                 continue: {}",
                 candidate.position.revision,
-                text::time(state.time_ms)
+                text::time(state.time_ms),
+                self.advice(cluster)
             );
         }
-        candidate
+        Some(candidate)
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::{IF_DAMAGED, Seeding, Step, VaultState, View, wrong_volume};
 use crate::state::{Disk, MemberState, Server, Source};
-use holdfast_policies::choice::{self, Candidate, Holder, Position};
+use holdfast_policies::choice::{self, Candidate, Holder, Position, Quality};
 use std::cmp::Reverse;
 
 /// The most replaced clusters that a claim lists.
@@ -258,11 +258,18 @@ fn question(objection: &Candidate, revision: i64, vault: &VaultState) -> String 
         Holder::Replica => format!(
             "the vault gives revision {stored}, but the replica {name} has revision {own} ({HEAL})"
         ),
-        Holder::FallbackChain if !name.is_empty() => format!(
-            "the vault gives revision {stored}, but a fallback chain may have later writes (once \
-             the cluster serves, `holdfast revert '' --prefix --prune --cluster {name} --snapshot \
-             latest --other-cluster` returns to its keys)"
-        ),
+        Holder::FallbackChain if !name.is_empty() => {
+            let found = match objection.quality {
+                Quality::Unreadable => "cannot be read".to_owned(),
+                _ => format!("has revision {own}"),
+            };
+            format!(
+                "the vault gives revision {stored}, but a fallback chain {found}, and may be older \
+                 or newer (`holdfast snapshots --cluster {name}` shows its dates; once the cluster \
+                 serves, `holdfast revert '' --prefix --prune --cluster {name} --snapshot latest \
+                 --other-cluster --dry-run` lists what a return to it would change and delete)"
+            )
+        }
         _ => format!("the vault gives revision {stored}, but {}", objection.text),
     }
 }

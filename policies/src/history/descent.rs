@@ -28,7 +28,9 @@ struct KeyVersion {
 #[non_exhaustive]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Descent {
-    /// It has each of the earlier keys, or has replaced or deleted it.
+    /// It had exactly the earlier keys.
+    Same,
+    /// It has each of the earlier keys, or seems to have replaced or deleted it.
     Descends,
     /// This many keys show another history.
     Differs(u64),
@@ -61,6 +63,9 @@ impl KeySpace {
 
     /// Compares with an `earlier` state, whose revision is not higher.
     pub fn descent_from(&self, earlier: &KeySpace) -> Descent {
+        if self.keys == earlier.keys {
+            return Descent::Same;
+        }
         let end = earlier.revision;
         let (mut differing, mut shared_through) = (0, 0);
         for (key, own) in self.keys.iter().filter(|(_, own)| own.created <= end) {
@@ -124,13 +129,18 @@ mod tests {
         vec((0..8_u8, proptest::option::weighted(0.8, any::<u64>())), count)
     }
 
+    fn is_continued(found: Descent) -> bool {
+        matches!(found, Descent::Same | Descent::Descends)
+    }
+
     proptest! {
         #[test]
         fn a_continued_history_never_differs(past in writes(0..20), later in writes(0..20)) {
             let found = state(&[&past[..], &later].concat()).descent_from(&state(&past));
             let has_deletions = later.iter().any(|(_, value)| value.is_none());
             let may_be_unknown = has_deletions && matches!(found, Descent::Unknown(_));
-            prop_assert!(found == Descent::Descends || may_be_unknown, "{found:?}");
+            prop_assert!(is_continued(found) || may_be_unknown, "{found:?}");
+            prop_assert!(found == Descent::Same || !later.is_empty(), "{found:?}");
         }
 
         #[test]
@@ -146,7 +156,7 @@ mod tests {
             let revives = fork.keys.iter().any(|(key, own)| {
                 own.created <= earlier.revision && !earlier.keys.contains_key(key)
             });
-            prop_assert!(!(lacks || revives) || fork.descent_from(&earlier) != Descent::Descends);
+            prop_assert!(!(lacks || revives) || !is_continued(fork.descent_from(&earlier)));
         }
     }
 

@@ -2,6 +2,7 @@
 //! They are judged together with the vault's [`Evidence`].
 
 mod compat;
+mod fallback;
 mod shortfalls;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -264,14 +265,17 @@ impl Findings {
             let Some(newest) = &newest else { return Ok(None) };
             evidence.coverage(chain, newest.number, now_ms).await
         };
-        let (lost, hidden, holdings, viewed, nodes, ()) = futures::join!(
+        let (lost, hidden, holdings, viewed, nodes, unmarked, ()) = futures::join!(
             chain.lost_head(),
             chain.hidden(LogSearch::Missing),
             Holdings::with_restorable(chain),
             view,
             nodes::read(vault.access(), now_ms),
+            fallback::problem(chain),
             findings.try_keys(vault)
         );
+        let failed = |text| Observation::failed(Check::Stores, Subject::Cluster, text);
+        findings.observations.extend(unmarked.map(failed));
         let nodes = findings.add_nodes(chain, nodes);
         if let Ok((_, restorable)) = &holdings {
             findings.add_promise(chain, &nodes.policy(chain.head()), restorable, now_ms).await;

@@ -2,14 +2,14 @@
 //!
 //! After each step that changes the vault, an export must name every fallback chain that has a
 //! write which the exported state lacks, unless `--take-over` has given that chain up. It must not
-//! name a chain that an agent could see the cluster continue.
+//! name a chain that an agent could see the cluster continue. `status` must agree with the export.
 //!
 //! `HOLDFAST_SEED` sets the first seed, and `HOLDFAST_SEQUENCES` their number.
 
 use super::keyless::{init_with_recovery_key, set_dates};
 use super::logged::{put, reconfigure, write};
 use super::recorded::{Damage, configured, files};
-use super::running::{cluster, configure};
+use super::running::{Agent, cluster, configure};
 use crate::changes::copy_folder;
 use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
@@ -25,8 +25,12 @@ use std::time::{Duration, SystemTime};
 enum Step {
     /// Writes this many new keys.
     Write(u64),
+    /// Gives the same key a new value this many times.
+    Update(u64),
     AddRole,
     Compact,
+    /// Keeps only the newest snapshot.
+    Prune,
     CopyDisk,
     StartOnOldDisk,
     /// Restores the newest fallback chain.
@@ -34,6 +38,8 @@ enum Step {
     Backup,
     TakeOver,
     BackupWithoutKms,
+    /// A daemon takes a backup, and another one without the KMS.
+    DaemonLosesKms,
     /// Lets the KMS open all fallback chains.
     Rewrap,
     /// The newest fallback chain keeps only its first commit.
@@ -55,7 +61,8 @@ fn draw(seed: u64) -> Vec<Step> {
         let mut writes = || Write(1 + random.below(4));
         let percents = [
             (CopyDisk, 40),
-            (writes(), 90),
+            (writes(), 60),
+            (Update(1), 70),
             (AddRole, 20),
             (StartOnOldDisk, 15),
             (BackupWithoutKms, 100),
@@ -69,6 +76,11 @@ fn draw(seed: u64) -> Vec<Step> {
             (LostBackup, 25),
             (StartOnOldDisk, 20),
             (Backup, 90),
+            (DaemonLosesKms, 25),
+            (Update(3), 60),
+            (Compact, 60),
+            (Backup, 50),
+            (Prune, 50),
             (ReadReplica, 25),
             (RestoreChain, 25),
             (TakeOver, 20),
@@ -81,10 +93,11 @@ fn draw(seed: u64) -> Vec<Step> {
     steps
 }
 
-/// The numbers of a state's keys and roles, in their order.
+/// The numbers of a state's keys, updates and roles, in their order.
 #[derive(Clone, Default)]
 struct Writes {
     keys: Vec<u64>,
+    updates: Vec<u64>,
     roles: Vec<u64>,
 }
 
@@ -94,6 +107,9 @@ struct Chain {
     writes: Writes,
     is_rewrapped: bool,
     loss: Option<Step>,
+    /// Whether an agent has reported a difference.
+    was_named: bool,
+    was_restored: bool,
     is_superseded: bool,
 }
 
@@ -102,6 +118,7 @@ struct History {
     etcd: Etcd,
     site: Site,
     last_write: u64,
+    is_compacted: bool,
     in_cluster: Writes,
     on_old_disk: Writes,
     chains: Vec<Chain>,
@@ -115,9 +132,17 @@ impl History {
         init_with_recovery_key(&site);
         site.back_up().await;
         let (in_cluster, on_old_disk, chains) = Default::default();
-        let mut history =
-            History { plugin, etcd, site, last_write: 0, in_cluster, on_old_disk, chains };
-        for step in [Step::CopyDisk].iter().chain(steps) {
+        let mut history = History {
+            plugin,
+            etcd,
+            site,
+            last_write: 0,
+            is_compacted: false,
+            in_cluster,
+            on_old_disk,
+            chains,
+        };
+        for step in [Step::Update(1), Step::CopyDisk].iter().chain(steps) {
             println!("  {step:?}");
             history.take(*step).await;
         }
@@ -130,6 +155,16 @@ impl History {
                     self.write().await;
                 }
             }
+            Step::Update(count) => {
+                for _ in 0..count {
+                    self.last_write += 1;
+                    self.in_cluster.updates.push(self.last_write);
+                    let value = self.last_write.to_string();
+                    write(&self.etcd.client(), [put("/updated", &value, 0)]).await;
+                }
+            }
+            Step::Prune => self.prune().await,
+            Step::DaemonLosesKms => self.lose_kms_under_daemon().await,
             Step::AddRole => {
                 self.last_write += 1;
                 self.in_cluster.roles.push(self.last_write);
@@ -138,6 +173,7 @@ impl History {
                 self.site.succeed(&["ctl", "--endpoints", &endpoint, "role", "add", &role]).await;
             }
             Step::Compact => {
+                self.is_compacted = true;
                 let revision = self.write().await;
                 contents::compact(&self.etcd.client(), revision).await.unwrap();
             }
@@ -207,6 +243,7 @@ impl History {
         let options = ["--cluster", &chain.id, "--peer-url", &self.etcd.peer_url()];
         self.site.restore("restored", any_etcd(), &options).await;
         self.start_on("restored", chain.writes.clone()).await;
+        self.chains.last_mut().unwrap().was_restored = true;
     }
 
     async fn back_up(&mut self, takes_over: bool) {
@@ -219,8 +256,17 @@ impl History {
         for chain in self.chains.iter_mut().filter(|chain| is_stored && !chain.is_superseded) {
             let doubt = format!("fallback chain {} has revision", chain.id);
             let is_named = output.out.contains(&doubt) || output.err.contains(&doubt);
-            let Writes { keys, roles } = &self.in_cluster;
+            let Writes { keys, updates, roles } = &self.in_cluster;
+            // After a compaction, a later value hides whether the chain's last one was lost.
+            let has_later_value = updates.last() > chain.writes.updates.last();
+            let has_updates = if updates.starts_with(&chain.writes.updates) {
+                !(chain.was_restored && is_named && self.is_compacted)
+            } else {
+                has_later_value && self.is_compacted && !chain.was_named && !is_named
+            };
+            chain.was_named |= is_named;
             let is_continued = chain.is_rewrapped
+                && has_updates
                 && chain.loss.is_none()
                 && keys.starts_with(&chain.writes.keys)
                 && roles.starts_with(&chain.writes.roles)
@@ -232,6 +278,30 @@ impl History {
         self.check_export().await;
     }
 
+    async fn prune(&self) {
+        let output = configured(&self.site, "vault prune --keep-last 1").await;
+        assert!(output.succeeded, "{}", output.err);
+        self.check_export().await;
+    }
+
+    async fn lose_kms_under_daemon(&mut self) {
+        self.back_up(false).await;
+        let mut agent = Agent::start(&self.site, &[]);
+        agent.wait("its socket", |_| self.site.path("state/agent.sock").exists()).await;
+        if configured(&self.site, "backup").await.succeeded {
+            self.plugin.kill();
+            let output = configured(&self.site, "backup").await;
+            self.plugin.restart();
+            let said = output.out + &output.err;
+            for chain in self.chains.iter().filter(|chain| !chain.is_superseded) {
+                assert!(said.contains(&chain.id), "{}: {said}", chain.id);
+            }
+            self.check_export().await;
+        }
+        agent.signal("TERM");
+        agent.ended().await;
+    }
+
     /// Only the marks of this backup stay.
     async fn lose_backup(&self) {
         let newest = self.site.snapshots().await.pop().unwrap()["number"].clone();
@@ -240,6 +310,11 @@ impl History {
         for folder in &folders {
             copy_folder(folder, &saved(folder));
         }
+        let marks = || {
+            let names = files(&self.site.path("vault/relief"), "").into_keys();
+            Vec::from_iter(names.filter(|name| !name.to_string_lossy().ends_with("-differs")))
+        };
+        let before = marks();
         configured(&self.site, "agent --once").await;
         for folder in &folders {
             fs::remove_dir_all(folder).unwrap();
@@ -249,6 +324,12 @@ impl History {
             configured(&self.site, &format!("vault pin {newest} --reason test")).await.succeeded
         );
         self.check_export().await;
+        // A prune may raise the floor, below which a mark cannot be checked.
+        for line in [format!("vault unpin {newest}"), "vault prune --keep-last 99".to_owned()] {
+            let output = configured(&self.site, &line).await;
+            assert!(output.succeeded, "{}", output.err);
+        }
+        assert_eq!(marks(), before);
     }
 
     async fn back_up_without_kms(&mut self) {
@@ -283,6 +364,9 @@ impl History {
         for Chain { id, is_superseded, .. } in &self.chains {
             assert_eq!(objections.contains(id), !is_superseded, "{id}: {objections}");
         }
+        let status = configured(&self.site, "status").await;
+        let asks = !status.succeeded && status.out.contains("a recovery would stop to ask");
+        assert_eq!(asks, self.chains.iter().any(|chain| !chain.is_superseded), "{}", status.out);
     }
 
     async fn read_replica(&self) {
@@ -337,4 +421,13 @@ async fn only_a_take_over_gives_up_lost_roles_and_commits() {
     let commits = [BackupWithoutKms, LoseCommits, BackupWithoutKms, LoseLastCommit];
     let answers = [Rewrap, Backup, RestoreChain, TakeOver, TakeOver];
     History::run(&[&roles[..], &commits, &answers].concat()).await;
+}
+
+#[tokio::test]
+#[ignore = "needs a KMS plugin"]
+async fn a_difference_outlasts_its_evidence_and_another_outage() {
+    use Step::*;
+    let accident = [Update(1), BackupWithoutKms, Rewrap, StartOnOldDisk, Backup];
+    let hidden = [Update(3), Compact, Backup, Prune, DaemonLosesKms];
+    History::run(&[&accident[..], &hidden].concat()).await;
 }

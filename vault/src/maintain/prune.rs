@@ -25,6 +25,7 @@ pub(crate) use sweep::unnamed;
 use crate::chain::{Chain, ChainError};
 use crate::data::log::Log;
 use crate::data::vault::Vault;
+use crate::relief::superseded::delete_stale_marks;
 use crate::store::{ABANDONED_MS, Deletions, ObjectInfo, StoreError};
 use bytes::Bytes;
 use expiry::Expiry;
@@ -234,6 +235,7 @@ impl Vault {
             sweeper.commits(self, &commits, self.floor(&commits, options, clocks)).await?;
         }
         report.ended_uploads = self.end_abandoned_uploads(clocks).await;
+        delete_stale_marks(self.chain()).await?;
 
         let (swept, wraps) = (sweeper.ids.clone(), sweeper.wrap_ids.clone());
         let given_up = sweeper.given_up.clone();

@@ -1,9 +1,8 @@
 //! Checks the relief chains when the key service is back.
 //!
-//! A chain that the configured keys do not open is an alarm until they do. A chain that the cluster
-//! does not continue is an alarm until it does, or until a person gives `--take-over`. Any other
-//! chain is marked as superseded, so that a restore need not ask about it. Only a snapshot that a
-//! quorum has confirmed after the listing supersedes a chain.
+//! A chain that the cluster continues is marked as superseded, so that a restore need not ask about
+//! it. That needs a snapshot that a quorum has confirmed after the listing. A chain that differs or
+//! cannot be compared is an alarm until it is marked, or until a person gives `--take-over`.
 //!
 //! The chains are listed when the agent starts, once a day, in a requested round, and while an open
 //! chain lacks its mark. In between, each round asks for one object by name for each locked chain.
@@ -81,6 +80,11 @@ impl ReliefChains {
         false
     }
 
+    /// Makes the next listing due.
+    pub(super) fn expire(&mut self) {
+        self.checked_ms = 0..0;
+    }
+
     /// Lists the chains if that is due.
     #[holdfast_vault::boxed(?Send)]
     pub(super) async fn list(&self, vault: &Vault, now_ms: i64) -> Option<Listing> {
@@ -118,26 +122,21 @@ impl ReliefChains {
         for chain in chains.iter().filter(|chain| Some(chain.relief.cluster) != written) {
             let which = (0, chain.relief.cluster);
             let opened = vaults::open_cluster(&context.config, &context.connect, which).await;
-            let lacks_key = self.note_access(chain, &opened);
-            if round.is_some()
-                && let Err(error) = chain.delete_stale_marks(vault.chain()).await
-            {
-                tracing::warn!(%error, "Cannot delete an outdated mark of a fallback chain.");
-            }
+            let is_locked = self.note_access(chain, &opened);
             let is_superseded = chain.is_superseded(vault.chain(), vault.head().number).await;
             match &mut round {
                 _ if is_superseded => {}
-                Some(round) if round.takes_over || !lacks_key => {
+                Some(round) if round.takes_over || !is_locked => {
                     self.has_unmarked |= !self.supersede(vault, chain, opened, round).await;
                 }
-                _ => self.has_unmarked |= !lacks_key,
+                _ => self.has_unmarked |= !is_locked,
             }
         }
         self.doubts.truncate(MOST_NAMED);
         context.metrics.recovery_only_chains.set(gauge(self.locked.len() as u64));
     }
 
-    /// Notes a chain that only the recovery key opens. Gives whether a key is missing.
+    /// Notes a chain that only the recovery key opens. Gives whether it is one.
     fn note_access(&mut self, chain: &MarkedRelief, opened: &Result<Vault, OpenError>) -> bool {
         let cluster = chain.relief.cluster;
         let (era, number) = match opened {
@@ -148,7 +147,7 @@ impl ReliefChains {
             Err(error) => {
                 tracing::warn!(%cluster, %error, "Cannot tell which key opens this fallback chain.");
                 self.checked_ms.end = self.checked_ms.start + RETRY_CHECK_MS;
-                return error.key_service().is_some();
+                return false;
             }
         };
         self.locked
@@ -167,11 +166,20 @@ impl ReliefChains {
         let cluster = chain.relief.cluster;
         let newest = opened.as_ref().ok().and_then(|relief| relief.chain().catalogue().latest());
         // Another agent has added a snapshot during the round.
-        if newest.is_some_and(|entry| entry.number > chain.newest_commit) {
+        let has_grown = newest.is_some_and(|entry| entry.number > chain.newest_commit);
+        if has_grown && !chain.has_differed {
             return false;
         }
-        let doubt = self.doubt(vault, chain, opened).await;
-        let mut is_marked = round.is_confirmed && (round.takes_over || doubt.is_none());
+        if !round.takes_over && opened.as_ref().is_err_and(|error| error.key_service().is_some()) {
+            let text = format!(
+                "fallback chain {cluster} cannot be compared with the cluster until the KMS is back"
+            );
+            self.doubts.push(Alarm::new(AlarmId::NewLineage, text));
+            return false;
+        }
+        let is_confirmed = round.is_confirmed && !has_grown;
+        let doubt = self.doubt(vault, chain, opened, is_confirmed).await;
+        let mut is_marked = is_confirmed && (round.takes_over || doubt.is_none());
         if is_marked
             && let Err(error) = chain.supersede(vault.chain(), round.report.entry.number).await
         {
@@ -197,12 +205,14 @@ impl ReliefChains {
         is_marked
     }
 
-    /// What the chain may have that the vault lacks.
+    /// What the chain may have that the vault lacks. A difference from a confirmed snapshot is
+    /// recorded in the store.
     async fn doubt(
         &mut self,
         vault: &mut Vault,
         chain: &MarkedRelief,
         opened: Result<Vault, OpenError>,
+        is_confirmed: bool,
     ) -> Option<String> {
         let relief = opened.as_ref().map_err(ToString::to_string);
         let state = match ChainContent::of(chain, relief).await {
@@ -217,7 +227,14 @@ impl ReliefChains {
             Ok(mut relief)
                 if state.candidate.quality == Quality::Exact && state.incomplete.is_none() =>
             {
-                let compared = self.comparisons.doubt(vault, &mut relief).await;
+                let compared = self.comparisons.doubt(vault, &mut relief, chain.has_differed).await;
+                if matches!(compared, Ok(Some(_)))
+                    && is_confirmed
+                    && !chain.has_differed
+                    && let Err(error) = chain.record_difference(vault.store()).await
+                {
+                    tracing::warn!(%error, "Cannot record that a fallback chain differs.");
+                }
                 compared.unwrap_or_else(|error| Some(format!("cannot be compared ({error})")))?
             }
             _ => "its newest snapshot is damaged".to_owned(),

@@ -1,5 +1,6 @@
 //! Compares a relief chain with the cluster's own chain, record by record.
 
+use crate::vaults::candidates::Failure;
 use holdfast_core::buckets::{AUTH, AUTH_ROLES, AUTH_USERS};
 use holdfast_core::record::KeyValue;
 use holdfast_policies::history::descent::{Descent, KeySpace};
@@ -7,8 +8,6 @@ use holdfast_restore::text;
 use holdfast_vault::Vault;
 use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
 use std::collections::HashMap;
-
-type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 const USERS: [&[u8]; 2] = [AUTH_USERS, AUTH_ROLES];
 /// With the count of their changes, which tells equal users of two moments apart.
@@ -23,11 +22,13 @@ impl Comparisons {
     const LIMIT: usize = 4096;
 
     /// Why the vault's newest snapshot may not continue the newest of `relief`; `None`: it does.
+    /// For a chain that `has_differed`, only the same keys are a proof, as after its restore.
     #[holdfast_vault::boxed(?Send)]
     pub(super) async fn doubt(
         &mut self,
         vault: &mut Vault,
         relief: &mut Vault,
+        has_differed: bool,
     ) -> Result<Option<String>, Failure> {
         let latest = |vault: &Vault| vault.chain().catalogue().latest().cloned();
         let (newest, end) = latest(vault).zip(latest(relief)).ok_or("there is no snapshot")?;
@@ -52,7 +53,10 @@ impl Comparisons {
             descent => descent,
         };
         Ok(match descent? {
-            Descent::Descends => None,
+            Descent::Same => None,
+            Descent::Descends => {
+                has_differed.then(|| "an earlier comparison has found a difference".to_owned())
+            }
             Descent::Unknown(keys) => Some(format!(
                 "the cluster lacks {} of it, and a compaction hides whether that is by deletion",
                 text::count(keys, "key")

@@ -86,7 +86,9 @@ impl Worker {
             return Ok(report);
         }
         let takes_over = self.request == Some(RoundRequest::TakeOver);
-        self.keyless.earlier.has_unmarked |= self.request.is_some();
+        if self.request.is_some() {
+            self.keyless.earlier.expire();
+        }
         let listing = self.list_relief_chains(now_ms).await;
         let state = self.mark_unverified();
         let Worker { context, vault, keyless, link, checksums, .. } = self;

@@ -1,11 +1,10 @@
 //! What the fallback chains offer. A chain may follow a restore, and the vault an old disk, so
 //! their revisions give no order. A chain counts until an agent has marked it as superseded.
 
-use super::{Failure, VaultPlace, by_deadline, offered, open_in, unknown};
+use super::{Failure, StoreContent, VaultPlace, by_deadline, offered, open_in, unknown};
 use futures::{StreamExt, stream};
 use holdfast_policies::choice::{Candidate, Holder, Quality};
 use holdfast_restore::candidates::{DefaultState, find_default_state};
-use holdfast_restore::plan::shell_line;
 use holdfast_restore::text;
 use holdfast_vault::Vault;
 use holdfast_vault::relief::superseded::{CHAINS_AT_ONCE, MarkedRelief};
@@ -42,7 +41,7 @@ impl ChainContent {
 
 /// A fallback chain in one of the stores.
 pub(super) struct ListedChain<'a> {
-    pub(super) place: &'a VaultPlace,
+    pub(super) store: &'a StoreContent<'a>,
     pub(super) chain: MarkedRelief,
 }
 
@@ -62,27 +61,21 @@ pub(super) async fn remove_superseded(
 }
 
 /// Compares fallback chains with the state that would be used.
-pub(super) struct Fallbacks<'a> {
-    /// The store that is read.
-    pub(super) own: &'a VaultPlace,
+pub(super) struct Fallbacks {
     pub(super) deadline: Instant,
     /// The revision of the state that would be used.
     pub(super) revision: i64,
 }
 
-impl Fallbacks<'_> {
+impl Fallbacks {
     pub(super) async fn candidates(&self, listed: &[ListedChain<'_>]) -> Vec<Candidate> {
-        let found = stream::iter(listed).map(|one| self.candidate(one.place, &one.chain));
+        let found = stream::iter(listed).map(|one| self.candidate(one.store, &one.chain));
         found.buffered(CHAINS_AT_ONCE).flat_map(stream::iter).collect().await
     }
 
-    #[holdfast_vault::boxed(?Send)]
-    async fn candidate(&self, place: &VaultPlace, chain: &MarkedRelief) -> Option<Candidate> {
-        let id = chain.relief.cluster.to_string();
-        let address = shell_line(&[place.address.to_string()]);
-        let from = (place.address != self.own.address).then(|| format!(" --from {address}"));
-        let advice = format!("choose it with{} --cluster {id}", from.unwrap_or_default());
-        let read = by_deadline(self.deadline, read(place, chain)).await;
+    async fn candidate(&self, store: &StoreContent<'_>, chain: &MarkedRelief) -> Option<Candidate> {
+        let (id, advice) = (chain.relief.cluster.to_string(), store.advice(chain.relief.cluster));
+        let read = by_deadline(self.deadline, read(store.place, chain)).await;
         let state = match read.unwrap_or_else(|error| ChainContent::Unreadable(error.to_string())) {
             ChainContent::Nothing => return None,
             ChainContent::State(state) => state,
@@ -110,6 +103,7 @@ impl Fallbacks<'_> {
     }
 }
 
+#[holdfast_vault::boxed(?Send)]
 async fn read(place: &VaultPlace, chain: &MarkedRelief) -> Result<ChainContent, Failure> {
     let opened = open_in(place, chain.relief.cluster).await;
     let opened = opened.as_ref().map_err(|_| "it may need the recovery key".to_owned());

@@ -3,6 +3,9 @@
 //! A mark is the name `relief/<cluster>/<relief>-<bodies>-<snapshot>-<era>-<commit>-<sha256>`. It
 //! names both chains by their content, because a chain that loses commits uses their numbers again.
 //! So a mark holds for every copy of the two chains, and for nothing else.
+//!
+//! The name `relief/<cluster>/<relief>-differs` records the opposite finding. Later writes and
+//! compactions would hide it from the next comparison.
 
 use super::{CONTENT, LIST_LIMIT, RELIEFS, Relief};
 use crate::chain::access::sha256;
@@ -30,6 +33,8 @@ pub struct MarkedRelief {
     pub newest_commit: u64,
     /// The bodies of its snapshots. They outlast the loss of a commit, and a rewrap adds none.
     pub bodies: BTreeSet<ObjectId>,
+    /// Whether an agent has ever found that the cluster may not continue it.
+    pub has_differed: bool,
     /// The marks for these bodies.
     marks: Vec<Mark>,
 }
@@ -47,11 +52,41 @@ pub async fn marked_reliefs(
     store: &Store,
     stands_for: ClusterId,
 ) -> Result<Vec<MarkedRelief>, StoreError> {
-    let listed = store.list_all(&format!("{RELIEFS}/{stands_for}"), LIST_LIMIT).await?;
-    let names = Vec::from_iter(listed.into_iter().map(|item| item.name));
+    let names = list(store, stands_for).await?;
     let chains = Vec::from_iter(names.iter().filter_map(|name| Relief::of_name(name)));
     let marked = |relief| MarkedRelief::read(store, relief, &names);
     stream::iter(chains).map(marked).buffered(CHAINS_AT_ONCE).try_collect().await
+}
+
+async fn list(store: &Store, stands_for: ClusterId) -> Result<Vec<String>, StoreError> {
+    let listed = store.list_all(&format!("{RELIEFS}/{stands_for}"), LIST_LIMIT).await?;
+    Ok(listed.into_iter().map(|item| item.name).collect())
+}
+
+/// Deletes the marks whose commits the cluster's `own` chain has replaced. Nobody could tell that
+/// once its floor has passed them.
+#[crate::boxed]
+pub(crate) async fn delete_stale_marks(own: &Chain) -> Result<(), ChainError> {
+    let (store, cluster) = (own.access().store(), own.access().cluster());
+    for name in list(store, cluster).await? {
+        let mark = name.splitn(3, '-').nth(2).and_then(|text| Mark::parse(cluster, text));
+        let Some(mark) = mark.filter(|mark| mark.head.number <= own.head().number) else {
+            continue;
+        };
+        match own.check_witness(&mark.head).await {
+            Err(
+                ChainError::Replaced { .. }
+                | ChainError::RolledBack { .. }
+                | ChainError::Store(StoreError::NotFound { .. }),
+            ) => store.delete(&name).await?,
+            checked => checked?,
+        }
+    }
+    Ok(())
+}
+
+fn difference_name(relief: Relief) -> String {
+    format!("{}-differs", relief.name())
 }
 
 impl MarkedRelief {
@@ -65,6 +100,7 @@ impl MarkedRelief {
             era,
             newest_commit,
             bodies: bodies.collect(),
+            has_differed: marks.contains(&difference_name(relief)),
             marks: Vec::new(),
         };
         let prefix = chain.prefix();
@@ -80,6 +116,11 @@ impl MarkedRelief {
 
     fn name_of(&self, Mark { snapshot, head }: &Mark) -> String {
         format!("{}{snapshot}-{}-{}-{}", self.prefix(), head.era, head.number, head.sha256)
+    }
+
+    /// Whether it never got a snapshot. The first commit has none.
+    pub fn is_empty(&self) -> bool {
+        self.newest_commit <= 1 && self.bodies.is_empty()
     }
 
     /// Whether `other` is a copy of this chain that has no further snapshot.
@@ -104,16 +145,9 @@ impl MarkedRelief {
         own.access().store().put(&name, Bytes::from_static(CONTENT)).await
     }
 
-    /// Deletes the marks whose commits the cluster's `own` chain has lost. Nobody could tell that
-    /// once its floor has passed them. That chain must have been read after the listing.
-    pub async fn delete_stale_marks(&self, own: &Chain) -> Result<(), StoreError> {
-        for mark in &self.marks {
-            let checked = own.check_witness(&mark.head).await;
-            if matches!(checked, Err(ChainError::RolledBack { .. } | ChainError::Replaced { .. })) {
-                own.access().store().delete(&self.name_of(mark)).await?;
-            }
-        }
-        Ok(())
+    /// Records that the cluster may not continue it.
+    pub async fn record_difference(&self, store: &Store) -> Result<(), StoreError> {
+        store.put(&difference_name(self.relief), Bytes::from_static(CONTENT)).await
     }
 }
 
