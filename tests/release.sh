@@ -100,18 +100,15 @@ isolated() { # script
     [ ! -e /usr/bin/holdfast ] && [ ! -e /usr/share/doc/holdfast ] && cmp {amd64/tarball,/usr/local/bin}/holdfast'
 
   # With larger pages than the host's, qemu ends the map of a file at the file's present end, and gives zeros after it.
-  # A server maps more than its database has, so only what reads and writes whole files runs with 64 KiB.
-  say "arm64 under qemu, with the C library of the image"
+  # With a limit on its address space, the server maps its database anew at each growth, which avoids that.
+  say "arm64 under qemu, with pages of 64 KiB and the C library of the image"
   unshare --map-root-user --mount --net --pid --fork --mount-proc --kill-child bash -euo pipefail -c '
     ip link set lo up
     mount -t binfmt_misc none /proc/sys/fs/binfmt_misc
     cat /usr/lib/binfmt.d/qemu-aarch64.conf >/proc/sys/fs/binfmt_misc/register
-    export QEMU_LD_PREFIX=$PWD/arm64/image
+    export QEMU_LD_PREFIX=$PWD/arm64/image QEMU_PAGESIZE=65536
+    ulimit -v 8000000
     (PATH=$PWD/arm64/tarball:$PATH; holdfast --version; tutorial from-arm64 "Clean up"; read_other from-tarball)
-    (cd from-tarball; QEMU_PAGESIZE=65536 ../arm64/tarball/holdfast vault export --from ./vault --keys keys.yaml --to large.db)
-    QEMU_PAGESIZE=65536 arm64/tarball/holdfast restore --file from-tarball/large.db --name default --data-dir large \
-      --peer-url http://127.0.0.1:23800 | grep Restored
-    [ "$(amd64/tarball/holdfast get /other --file large/member/snap/db)" = architecture ]
     (PATH=$PWD/amd64/tarball:$PATH; read_other from-arm64)'
 }
 
