@@ -51,8 +51,10 @@ pub(crate) struct StatusArguments {
 pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(async {
         let place = arguments.vault.resolve()?;
-        let replicas = replicas::of(&place)?;
+        let mut replicas = replicas::of(&place)?;
         let vault = place.open().await?;
+        // Agents copy no fallback chain.
+        replicas.retain(|_| vault.relief_of().is_none());
         place.report_damage(&vault);
         let now = now_ms();
         let progress = Progress::reading("Checking", vault.store(), 0);

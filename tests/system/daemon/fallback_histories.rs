@@ -21,6 +21,8 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+const ASKS: &str = "a recovery would stop to ask";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     /// Writes this many new keys.
@@ -46,6 +48,8 @@ enum Step {
     LoseCommits,
     /// The newest fallback chain has the body of a further snapshot, but not its commit.
     LoseLastCommit,
+    /// The folder of a chain that differs is away during a backup.
+    HideChain,
     /// The vault's own chain loses a backup, and a pin gets the number of its commit.
     LostBackup,
     /// Reads a replica with copies of the chains, also while the vault's own chain does not open.
@@ -81,6 +85,7 @@ fn draw(seed: u64) -> Vec<Step> {
             (Compact, 60),
             (Backup, 50),
             (Prune, 50),
+            (HideChain, 15),
             (ReadReplica, 25),
             (RestoreChain, 25),
             (TakeOver, 20),
@@ -213,6 +218,7 @@ impl History {
                 fs::copy(body, body.with_file_name("5".repeat(32))).unwrap();
                 chain.loss.get_or_insert(step);
             }
+            Step::HideChain => self.hide_chain().await,
             Step::LostBackup => self.lose_backup().await,
             Step::ReadReplica => self.read_replica().await,
         }
@@ -276,6 +282,20 @@ impl History {
             assert_eq!(is_named, chain.is_rewrapped && !is_continued, "{doubt}: {}", output.out);
         }
         self.check_export().await;
+    }
+
+    async fn hide_chain(&mut self) {
+        self.back_up(false).await;
+        let differs = |chain: &&Chain| chain.was_named && chain.loss.is_none();
+        let Some(chain) = self.chains.iter().filter(differs).find(|chain| !chain.is_superseded)
+        else {
+            return;
+        };
+        let folder = self.site.path(&format!("vault/c/{}", chain.id));
+        fs::rename(&folder, self.site.path("away")).unwrap();
+        configured(&self.site, "agent --once").await;
+        self.check_export().await;
+        fs::rename(self.site.path("away"), folder).unwrap();
     }
 
     async fn prune(&self) {
@@ -365,7 +385,7 @@ impl History {
             assert_eq!(objections.contains(id), !is_superseded, "{id}: {objections}");
         }
         let status = configured(&self.site, "status").await;
-        let asks = !status.succeeded && status.out.contains("a recovery would stop to ask");
+        let asks = !status.succeeded && status.out.contains(ASKS);
         assert_eq!(asks, self.chains.iter().any(|chain| !chain.is_superseded), "{}", status.out);
     }
 
@@ -376,6 +396,10 @@ impl History {
             let line = format!("vault copy --to {replica} --cluster {}", chain.id);
             assert!(configured(&self.site, &line).await.succeeded);
         }
+        let status = configured(&self.site, &format!("status --from {replica}")).await;
+        assert!(!status.out.contains(ASKS), "{}", status.out);
+        let differences = |store| files(&self.site.path(store), "-differs").len();
+        assert_eq!(differences("replica"), differences("vault"));
         let field = format!("  replicas: [{replica}]\n");
         configure(&self.site, "", &field);
         self.check_export().await;
@@ -428,6 +452,6 @@ async fn only_a_take_over_gives_up_lost_roles_and_commits() {
 async fn a_difference_outlasts_its_evidence_and_another_outage() {
     use Step::*;
     let accident = [Update(1), BackupWithoutKms, Rewrap, StartOnOldDisk, Backup];
-    let hidden = [Update(3), Compact, Backup, Prune, DaemonLosesKms];
+    let hidden = [Update(3), Compact, Backup, Prune, DaemonLosesKms, HideChain, ReadReplica];
     History::run(&[&accident[..], &hidden].concat()).await;
 }

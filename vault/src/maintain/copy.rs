@@ -22,6 +22,7 @@ use crate::data::vault::Vault;
 use crate::format::{MAX_CLEAR_BYTES, ROOT_NAME, decode_root};
 use crate::open::relief::Relief;
 use crate::proto::ObjectKind;
+use crate::relief::superseded::copy_marks;
 pub use crate::store::digest::has_digest;
 use crate::store::{MAX_LISTED, ObjectInfo, Store, StoreError};
 use bytes::Bytes;
@@ -132,6 +133,7 @@ impl Vault {
         let root = missing_root(chain, target).await?;
         check_same_chain(chain, target, &listed, mode).await?;
         if let Some(stands_for) = self.relief_of() {
+            copy_marks(chain, stands_for, target).await?;
             Relief { cluster: chain.access().cluster(), stands_for }.mark(target).await?;
         }
         let mut log = log::compare(chain, target, earlier, &doubted).await?;
@@ -157,6 +159,9 @@ impl Vault {
             if missing_root(chain, target).await?.is_some() {
                 return Err(transfer::not_returned(target, ROOT_NAME).into());
             }
+        }
+        if !is_current && self.relief_of().is_none() {
+            copy_marks(chain, chain.access().cluster(), target).await?;
         }
         if mode == CopyMode::Mirror && !newest_may_need(chain, &report.unavailable).await {
             // In the vault an agent may be writing. A replica knows neither its uploads nor its

@@ -28,6 +28,9 @@ impl ChainContent {
         // The first commit has no snapshot, and neither has that of a rewrap.
         let lists_none = chain.newest_commit <= 1 || opened.as_ref().is_ok_and(is_empty);
         match opened {
+            _ if lists_none && chain.has_differed => {
+                ChainContent::Unreadable("its snapshots are gone".to_owned())
+            }
             _ if lists_none && chain.bodies.is_empty() => ChainContent::Nothing,
             _ if lists_none => ChainContent::Unreadable("its snapshot has no commit".to_owned()),
             Ok(vault) => match find_default_state(vault).await {

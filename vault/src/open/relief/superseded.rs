@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 
 /// How many chains are listed or read at the same time.
 pub const CHAINS_AT_ONCE: usize = 8;
+const DIFFERS: &str = "-differs";
 
 /// A relief chain as a listing shows it.
 #[non_exhaustive]
@@ -63,13 +64,38 @@ async fn list(store: &Store, stands_for: ClusterId) -> Result<Vec<String>, Store
     Ok(listed.into_iter().map(|item| item.name).collect())
 }
 
+/// Copies the differences, and the marks that hold. A relief `chain` cannot check marks.
+#[crate::boxed]
+pub(crate) async fn copy_marks(
+    chain: &Chain,
+    cluster: ClusterId,
+    target: &Store,
+) -> Result<(), ChainError> {
+    let names = list(chain.access().store(), cluster).await?;
+    if names.is_empty() {
+        return Ok(());
+    }
+    let is_own = chain.access().cluster() == cluster;
+    let present = list(target, cluster).await?;
+    for name in names.iter().filter(|name| !present.contains(name)) {
+        let holds = match Mark::of_name(cluster, name) {
+            Some(mark) => is_own && chain.check_witness(&mark.head).await.is_ok(),
+            None => name.ends_with(DIFFERS),
+        };
+        if holds {
+            target.put(name, Bytes::from_static(CONTENT)).await?;
+        }
+    }
+    if is_own { delete_stale_marks(chain, target).await } else { Ok(()) }
+}
+
 /// Deletes the marks whose commits the cluster's `own` chain has replaced. Nobody could tell that
 /// once its floor has passed them.
 #[crate::boxed]
-pub(crate) async fn delete_stale_marks(own: &Chain) -> Result<(), ChainError> {
-    let (store, cluster) = (own.access().store(), own.access().cluster());
+pub(crate) async fn delete_stale_marks(own: &Chain, store: &Store) -> Result<(), ChainError> {
+    let cluster = own.access().cluster();
     for name in list(store, cluster).await? {
-        let mark = name.splitn(3, '-').nth(2).and_then(|text| Mark::parse(cluster, text));
+        let mark = Mark::of_name(cluster, &name);
         let Some(mark) = mark.filter(|mark| mark.head.number <= own.head().number) else {
             continue;
         };
@@ -86,7 +112,7 @@ pub(crate) async fn delete_stale_marks(own: &Chain) -> Result<(), ChainError> {
 }
 
 fn difference_name(relief: Relief) -> String {
-    format!("{}-differs", relief.name())
+    format!("{}{DIFFERS}", relief.name())
 }
 
 impl MarkedRelief {
@@ -104,8 +130,8 @@ impl MarkedRelief {
             marks: Vec::new(),
         };
         let prefix = chain.prefix();
-        let parse = |name: &String| Mark::parse(relief.stands_for, name.strip_prefix(&prefix)?);
-        chain.marks = marks.iter().filter_map(parse).collect();
+        let own = marks.iter().filter(|name| name.starts_with(&prefix));
+        chain.marks = own.filter_map(|name| Mark::of_name(relief.stands_for, name)).collect();
         Ok(chain)
     }
 
@@ -120,7 +146,7 @@ impl MarkedRelief {
 
     /// Whether it never got a snapshot. The first commit has none.
     pub fn is_empty(&self) -> bool {
-        self.newest_commit <= 1 && self.bodies.is_empty()
+        self.newest_commit <= 1 && self.bodies.is_empty() && !self.has_differed
     }
 
     /// Whether `other` is a copy of this chain that has no further snapshot.
@@ -152,8 +178,9 @@ impl MarkedRelief {
 }
 
 impl Mark {
-    fn parse(cluster: ClusterId, text: &str) -> Option<Mark> {
-        let [snapshot, era, number, sha256] = Vec::from_iter(text.split('-')).try_into().ok()?;
+    fn of_name(cluster: ClusterId, name: &str) -> Option<Mark> {
+        let [_, _, snapshot, era, number, sha256] =
+            Vec::from_iter(name.split('-')).try_into().ok()?;
         let head = Witness {
             cluster: cluster.to_string(),
             era: era.parse().ok()?,
