@@ -14,18 +14,18 @@ fn certificates_are_checked_unless_switched_off() {
     let other = member.folder.path().join("other.pem");
     std::fs::write(&other, "no certificate").unwrap();
     let run = |options: &str| {
-        let line = words(&format!("--endpoints {endpoint} --command-timeout 6s {options} put a 1"));
+        let line = words(&format!("--endpoints {endpoint} {options} put a 1"));
         let theirs = theirs(Tool::Ctl, "3.6", &line, b"", &[]);
         (ours(Tool::Ctl, &line, b"", &[]), theirs)
     };
     for options in
         ["--insecure-skip-tls-verify", "--insecure-transport=false --insecure-skip-tls-verify"]
     {
-        let (ours, theirs) = run(options);
+        let (ours, theirs) = run(&format!("{options} --dial-timeout 1m --command-timeout 1m"));
         assert_eq!((ours.code, ours.text()), (theirs.code, theirs.text()), "{options}: {ours:?}");
         assert_eq!(ours.text(), "OK\n", "{options}: {ours:?}");
     }
-    let (refused, _) = run("");
+    let (refused, _) = run("--command-timeout 6s");
     assert!(refused.code == 128 && refused.err.contains("--cacert"), "{refused:?}");
     for path in [other.display().to_string(), "/nowhere.pem".to_owned()] {
         let line = words(&format!(

@@ -5,7 +5,7 @@ mod requests;
 mod scripts;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::upstream::peers::{Etcd, Ports, base64, open};
 use holdfast_api::authpb;
@@ -224,6 +224,7 @@ fn theirs(answer: &Value, ours: &Result<Value, Refusal>) -> Result<Value, Refusa
 
 /// Both implementations, with the tokens (etcd's, ours) of each logged-in user.
 struct Pair {
+    started: Instant,
     etcd: Etcd,
     ours: Ours,
     tokens: BTreeMap<String, (String, String)>,
@@ -269,7 +270,8 @@ impl Pair {
             let number = |name: &str| answer[name].as_str().map_or(0, |text| text.parse().unwrap());
             assert_eq!(number("grantedTTL"), granted, "{answer}");
             // Time passes only for etcd's leases.
-            assert!((left - 60..=left).contains(&number("TTL")), "{left}: {answer}");
+            let passed = i64::try_from(self.started.elapsed().as_secs()).unwrap() + 1;
+            assert!((left - passed..=left).contains(&number("TTL")), "{left}: {answer}");
             let keys = ours.keys(id).map(|key| base64(std::str::from_utf8(key).unwrap()));
             let theirs = answer["keys"].as_array().cloned().unwrap_or_default();
             let theirs = theirs.iter().map(|key| key.as_str().unwrap().to_owned());
@@ -285,6 +287,7 @@ fn requests_have_the_same_answers_and_buckets_as_in_etcd() {
     let dir = root.path().join("auth");
     let etcd = Etcd::start("3.6", &dir, Ports::free(), &["--bcrypt-cost", &COST.to_string()]);
     let mut pair = Pair {
+        started: Instant::now(),
         etcd,
         ours: Ours::new(),
         tokens: BTreeMap::new(),
