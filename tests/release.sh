@@ -35,6 +35,16 @@ assert {"tokio", "zstd-sys"} <= {library["name"] for library in read(sys.argv[2]
 print(*map(path, read(path(image))["layers"]))
 END
   diff -r --no-dereference "$architecture"/{deb,rpm}
+  zgrep -q 'Daan Leijen' "$architecture/image/usr/share/doc/holdfast/third-party-licences.txt.gz"
+  # The image trusts public authorities, and none that was added to this machine.
+  python3 - "$architecture/image/etc/ssl/certs/ca-certificates.crt" <<'END'
+import pathlib, sys
+def certificates(path): return set("".join(path.read_text().split()).split("-----")[2::4])
+trusted = certificates(pathlib.Path(sys.argv[1]))
+assert len(trusted) > 100, len(trusted)
+for private in pathlib.Path("/usr/local/share/ca-certificates").rglob("*.crt"):
+    assert not certificates(private) & trusted, private
+END
   for binary in "$architecture"/{tarball,{deb,rpm,image}/usr/bin}/holdfast; do
     file "$binary" | cut -d, -f1,2 | grep "$described"
     cmp "$binary" "$architecture/tarball/holdfast"

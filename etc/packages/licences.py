@@ -21,6 +21,7 @@ for package in sorted(packages, key=lambda package: (package["name"], package["v
         continue
     print(f"{'=' * 100}\n{package['name']} {package['version']}: {package['license']}\n")
     folder = pathlib.Path(package["manifest_path"]).parent
-    texts = {path for pattern in TEXTS for path in folder.glob(pattern) if path.is_file()}
+    # A C library lies in a folder of its crate, with a licence of its own.
+    texts = {path for pattern in TEXTS for path in folder.rglob(pattern) if path.is_file()}
     for path in sorted(texts):
         print(path.read_text(errors="replace"))
