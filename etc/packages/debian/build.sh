@@ -44,4 +44,8 @@ package holdfast "$SUMMARY
 
 # gdb looks for it under the binary's own path.
 install -D -m 644 "$out/holdfast.debug" "$work/holdfast-dbgsym/usr/lib/debug/usr/bin/holdfast.debug"
+id=$(LC_ALL=C readelf --notes "$out/holdfast" | sed -n 's/.*Build ID: //p')
+by_id=$work/holdfast-dbgsym/usr/lib/debug/.build-id/${id:0:2}
+install -d "$by_id"
+ln -s ../../usr/bin/holdfast.debug "$by_id/${id:2}.debug"
 package holdfast-dbgsym "debug symbols of holdfast" "holdfast (= $version)" none # its sections are compressed already
