@@ -42,7 +42,7 @@ install -m 755 etc/packages/debian/{postinst,prerm,postrm} "$root/DEBIAN"
 package holdfast "$SUMMARY
  ${DESCRIPTION//$'\n'/$'\n' }" "libc6 (>= $(glibc_of "$out/holdfast"))" "$compression" ca-certificates
 
-# gdb looks for it under the binary's own path.
+# gdb finds the file through the link that is named after the build id.
 install -D -m 644 "$out/holdfast.debug" "$work/holdfast-dbgsym/usr/lib/debug/usr/bin/holdfast.debug"
 id=$(LC_ALL=C readelf --notes "$out/holdfast" | sed -n 's/.*Build ID: //p')
 by_id=$work/holdfast-dbgsym/usr/lib/debug/.build-id/${id:0:2}
