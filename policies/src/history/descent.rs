@@ -2,7 +2,7 @@
 //!
 //! A higher revision proves nothing, because a cluster on an old disk gives the same revisions to
 //! other writes. The later state is compared at the earlier one's revision, or else at its
-//! compaction. A key that is missing there may have been deleted, or never have been written.
+//! compaction. A value that is missing there may have been replaced, or never have been written.
 
 use super::sample::digest;
 use std::collections::HashMap;
@@ -20,7 +20,7 @@ struct KeyVersion {
     created: i64,
     modified: i64,
     version: i64,
-    has_lease: bool,
+    lease: i64,
     value: u64,
 }
 
@@ -28,13 +28,11 @@ struct KeyVersion {
 #[non_exhaustive]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Descent {
-    /// It had exactly the earlier keys.
-    Same,
-    /// It has each of the earlier keys, or seems to have replaced or deleted it.
-    Descends,
+    /// It had every earlier key unchanged, and none that was deleted by then.
+    Contains,
     /// This many keys show another history.
     Differs(u64),
-    /// It lacks this many keys, and a compaction hides whether it ever had them.
+    /// It lacks this many values, and a compaction hides whether it ever had them.
     Unknown(u64),
 }
 
@@ -48,8 +46,7 @@ impl KeySpace {
     pub fn put(&mut self, key: &[u8], numbers: [i64; 3], lease: i64, value: &[u8]) {
         let [created, modified, version] = numbers;
         if modified <= self.revision {
-            let has_lease = lease != 0;
-            let put = KeyVersion { created, modified, version, has_lease, value: digest(value) };
+            let put = KeyVersion { created, modified, version, lease, value: digest(value) };
             self.keys.insert(digest(key), put);
         }
     }
@@ -63,30 +60,17 @@ impl KeySpace {
 
     /// Compares with an `earlier` state, whose revision is not higher.
     pub fn descent_from(&self, earlier: &KeySpace) -> Descent {
-        if self.keys == earlier.keys {
-            return Descent::Same;
-        }
         let end = earlier.revision;
-        let (mut differing, mut shared_through) = (0, 0);
-        for (key, own) in self.keys.iter().filter(|(_, own)| own.created <= end) {
-            match earlier.keys.get(key) {
-                Some(then) if then == own => shared_through = own.modified.max(shared_through),
-                Some(then) if own.is_update_of(then, end) => {}
-                _ => differing += 1,
-            }
-        }
-        let is_gone = |key| self.keys.get(key).is_none_or(|own| own.created > end);
-        let gone = earlier.keys.iter().filter(|(key, _)| is_gone(*key)).map(|(_, then)| then);
-        let mut unexplained = 0;
-        for then in gone {
-            if self.revision <= end {
-                differing += 1;
-            } else if then.modified > shared_through && !then.has_lease {
-                unexplained += 1;
-            }
-        }
-        match (differing, unexplained) {
-            (0, 0) => Descent::Descends,
+        let is_kept = |(key, then): &(&u64, &KeyVersion)| self.keys.get(key) == Some(then);
+        let missing = earlier.keys.iter().filter(|entry| !is_kept(entry)).count();
+        let contradicts = |(key, own): &(&u64, &KeyVersion)| {
+            let follows = |then| then == *own || own.is_update_of(then, end);
+            own.created <= end && !earlier.keys.get(key).is_some_and(follows)
+        };
+        let differing = self.keys.iter().filter(contradicts).count();
+        match (differing as u64, missing as u64) {
+            (0, 0) => Descent::Contains,
+            (0, keys) if self.revision <= end => Descent::Differs(keys),
             (0, keys) => Descent::Unknown(keys),
             (keys, _) => Descent::Differs(keys),
         }
@@ -129,44 +113,34 @@ mod tests {
         vec((0..8_u8, proptest::option::weighted(0.8, any::<u64>())), count)
     }
 
-    fn is_continued(found: Descent) -> bool {
-        matches!(found, Descent::Same | Descent::Descends)
-    }
-
     proptest! {
         #[test]
         fn a_continued_history_never_differs(past in writes(0..20), later in writes(0..20)) {
             let found = state(&[&past[..], &later].concat()).descent_from(&state(&past));
-            let has_deletions = later.iter().any(|(_, value)| value.is_none());
-            let may_be_unknown = has_deletions && matches!(found, Descent::Unknown(_));
-            prop_assert!(is_continued(found) || may_be_unknown, "{found:?}");
-            prop_assert!(found == Descent::Same || !later.is_empty(), "{found:?}");
+            prop_assert!(!matches!(found, Descent::Differs(_)), "{found:?}");
+            prop_assert!(found == Descent::Contains || !later.is_empty(), "{found:?}");
         }
 
         #[test]
-        fn a_fork_descends_only_if_it_has_replaced_every_lost_value(
+        fn no_later_writes_hide_a_lost_value_or_a_revived_key(
             past in writes(0..10), lost in writes(1..4), other in writes(3..20),
         ) {
             let earlier = state(&[&past[..], &lost].concat());
             let fork = state(&[&past[..], &other].concat());
-            let is_replaced = |key| fork.keys.get(key).map(|own| own.modified > earlier.revision);
-            let lacks = earlier.keys.iter().any(|(key, then)| {
-                then.modified > state(&past).revision && is_replaced(key) != Some(true)
-            });
             let revives = fork.keys.iter().any(|(key, own)| {
                 own.created <= earlier.revision && !earlier.keys.contains_key(key)
             });
-            prop_assert!(!(lacks || revives) || !is_continued(fork.descent_from(&earlier)));
+            let found = fork.descent_from(&earlier);
+            let has_lost = earlier.keys.values().any(|then| then.modified > state(&past).revision);
+            prop_assert!(!(has_lost || revives) || found != Descent::Contains);
         }
     }
 
     #[test]
-    fn only_a_compaction_and_a_lease_explain_a_missing_last_write() {
-        let found = [(5, 7), (6, 7), (6, 0)].map(|(revision, lease)| {
-            let mut earlier = KeySpace::at(5);
-            earlier.put(b"event", [5, 5, 1], lease, b"");
-            KeySpace::at(revision).descent_from(&earlier)
-        });
-        assert_eq!(found, [Descent::Differs(1), Descent::Descends, Descent::Unknown(1)]);
+    fn only_a_compaction_leaves_a_missing_key_unknown() {
+        let mut earlier = KeySpace::at(5);
+        earlier.put(b"event", [5, 5, 1], 7, b"");
+        let found = [5, 6].map(|revision| KeySpace::at(revision).descent_from(&earlier));
+        assert_eq!(found, [Descent::Differs(1), Descent::Unknown(1)]);
     }
 }

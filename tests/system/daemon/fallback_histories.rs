@@ -18,7 +18,8 @@ use holdfast_tests::kms::KeyPlugin;
 use holdfast_tests::objects::Random;
 use holdfast_tests::site::{Provider, Site};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 const ASKS: &str = "a recovery would stop to ask";
@@ -42,6 +43,8 @@ enum Step {
     BackupWithoutKms,
     /// A daemon takes a backup, and another one without the KMS.
     DaemonLosesKms,
+    /// A daemon begins a chain. Before the KMS is back, etcd overwrites a key and compacts.
+    DaemonOutlastsOutage,
     /// Lets the KMS open all fallback chains.
     Rewrap,
     /// The newest fallback chain keeps only its first commit.
@@ -75,6 +78,7 @@ fn draw(seed: u64) -> Vec<Step> {
             (StartOnOldDisk, 50),
             (Backup, 20),
             (writes(), 70),
+            (Update(3), 30),
             (Compact, 40),
             (Rewrap, 80),
             (LostBackup, 25),
@@ -91,6 +95,7 @@ fn draw(seed: u64) -> Vec<Step> {
             (TakeOver, 20),
             (writes(), 50),
             (Backup, 50),
+            (DaemonOutlastsOutage, 15),
         ];
         let drawn = percents.into_iter().filter(|(_, percent)| random.below(100) < *percent);
         steps.extend(drawn.map(|(step, _)| step));
@@ -114,19 +119,25 @@ struct Chain {
     loss: Option<Step>,
     /// Whether an agent has reported a difference.
     was_named: bool,
-    was_restored: bool,
     is_superseded: bool,
 }
 
 struct History {
     plugin: KeyPlugin,
     etcd: Etcd,
-    site: Site,
+    site: Rc<Site>,
     last_write: u64,
     is_compacted: bool,
     in_cluster: Writes,
     on_old_disk: Writes,
     chains: Vec<Chain>,
+    stale_marks: Vec<PathBuf>,
+}
+
+async fn daemon(site: &Site) -> Agent<'_> {
+    let mut agent = Agent::start(site, &[]);
+    agent.wait("its socket", |_| site.path("state/agent.sock").exists()).await;
+    agent
 }
 
 impl History {
@@ -135,17 +146,19 @@ impl History {
         let (etcd, site) = cluster(40).await;
         site.write_keys(&[Provider::Kms("hsm", plugin.endpoint())]);
         init_with_recovery_key(&site);
+        configure(&site, "prune: {enabled: false}\n", "");
         site.back_up().await;
         let (in_cluster, on_old_disk, chains) = Default::default();
         let mut history = History {
             plugin,
             etcd,
-            site,
+            site: Rc::new(site),
             last_write: 0,
             is_compacted: false,
             in_cluster,
             on_old_disk,
             chains,
+            stale_marks: Vec::new(),
         };
         for step in [Step::Update(1), Step::CopyDisk].iter().chain(steps) {
             println!("  {step:?}");
@@ -160,14 +173,7 @@ impl History {
                     self.write().await;
                 }
             }
-            Step::Update(count) => {
-                for _ in 0..count {
-                    self.last_write += 1;
-                    self.in_cluster.updates.push(self.last_write);
-                    let value = self.last_write.to_string();
-                    write(&self.etcd.client(), [put("/updated", &value, 0)]).await;
-                }
-            }
+            Step::Update(count) => self.update(count).await,
             Step::Prune => self.prune().await,
             Step::DaemonLosesKms => self.lose_kms_under_daemon().await,
             Step::AddRole => {
@@ -177,11 +183,8 @@ impl History {
                 let endpoint = self.etcd.endpoint();
                 self.site.succeed(&["ctl", "--endpoints", &endpoint, "role", "add", &role]).await;
             }
-            Step::Compact => {
-                self.is_compacted = true;
-                let revision = self.write().await;
-                contents::compact(&self.etcd.client(), revision).await.unwrap();
-            }
+            Step::DaemonOutlastsOutage => self.outlast_outage().await,
+            Step::Compact => self.compact().await,
             Step::CopyDisk => {
                 self.etcd.stop().await;
                 _ = fs::remove_dir_all(self.site.path("disk"));
@@ -191,7 +194,7 @@ impl History {
             }
             Step::StartOnOldDisk => self.start_on("disk", self.on_old_disk.clone()).await,
             Step::RestoreChain => self.restore_chain().await,
-            Step::Backup | Step::TakeOver => self.back_up(step == Step::TakeOver).await,
+            Step::Backup | Step::TakeOver => _ = self.back_up(step == Step::TakeOver).await,
             Step::BackupWithoutKms => self.back_up_without_kms().await,
             Step::Rewrap => {
                 let paper = self.site.path("paper").display().to_string();
@@ -230,6 +233,20 @@ impl History {
         write(&self.etcd.client(), [put(&format!("/write/{}", self.last_write), "value", 0)]).await
     }
 
+    async fn update(&mut self, count: u64) {
+        for _ in 0..count {
+            self.last_write += 1;
+            self.in_cluster.updates.push(self.last_write);
+            write(&self.etcd.client(), [put("/updated", &self.last_write.to_string(), 0)]).await;
+        }
+    }
+
+    async fn compact(&mut self) {
+        self.is_compacted = true;
+        let revision = self.write().await;
+        contents::compact(&self.etcd.client(), revision).await.unwrap();
+    }
+
     async fn start_on(&mut self, folder: &str, writes: Writes) {
         self.etcd.kill().await;
         fs::remove_dir_all(self.etcd.data_dir()).unwrap();
@@ -249,10 +266,11 @@ impl History {
         let options = ["--cluster", &chain.id, "--peer-url", &self.etcd.peer_url()];
         self.site.restore("restored", any_etcd(), &options).await;
         self.start_on("restored", chain.writes.clone()).await;
-        self.chains.last_mut().unwrap().was_restored = true;
+        self.is_compacted = true;
     }
 
-    async fn back_up(&mut self, takes_over: bool) {
+    /// Gives whether the backup was stored.
+    async fn back_up(&mut self, takes_over: bool) -> bool {
         let line = if takes_over { "agent --once --take-over" } else { "agent --once" };
         let output = configured(&self.site, line).await;
         let takes_over = takes_over && !output.out.contains("history differs from the vault's");
@@ -265,11 +283,8 @@ impl History {
             let Writes { keys, updates, roles } = &self.in_cluster;
             // After a compaction, a later value hides whether the chain's last one was lost.
             let has_later_value = updates.last() > chain.writes.updates.last();
-            let has_updates = if updates.starts_with(&chain.writes.updates) {
-                !(chain.was_restored && is_named && self.is_compacted)
-            } else {
-                has_later_value && self.is_compacted && !chain.was_named && !is_named
-            };
+            let has_updates = updates.starts_with(&chain.writes.updates)
+                && !(has_later_value && self.is_compacted && is_named);
             chain.was_named |= is_named;
             let is_continued = chain.is_rewrapped
                 && has_updates
@@ -281,7 +296,9 @@ impl History {
             chain.is_superseded = is_continued || takes_over;
             assert_eq!(is_named, chain.is_rewrapped && !is_continued, "{doubt}: {}", output.out);
         }
+        assert!(!is_stored || !self.stale_marks.iter().any(|mark| mark.exists()));
         self.check_export().await;
+        is_stored
     }
 
     async fn hide_chain(&mut self) {
@@ -301,41 +318,66 @@ impl History {
     async fn prune(&self) {
         let output = configured(&self.site, "vault prune --keep-last 1").await;
         assert!(output.succeeded, "{}", output.err);
+        // A prune may raise the floor, below which a mark cannot be checked.
+        assert!(!self.stale_marks.iter().any(|mark| mark.exists()));
         self.check_export().await;
     }
 
     async fn lose_kms_under_daemon(&mut self) {
-        self.back_up(false).await;
-        let mut agent = Agent::start(&self.site, &[]);
-        agent.wait("its socket", |_| self.site.path("state/agent.sock").exists()).await;
-        if configured(&self.site, "backup").await.succeeded {
-            self.plugin.kill();
-            let output = configured(&self.site, "backup").await;
-            self.plugin.restart();
-            let said = output.out + &output.err;
-            for chain in self.chains.iter().filter(|chain| !chain.is_superseded) {
-                assert!(said.contains(&chain.id), "{}: {said}", chain.id);
-            }
-            self.check_export().await;
+        if !self.back_up(false).await {
+            return;
         }
+        let mut agent = daemon(&self.site).await;
+        self.request_backup().await;
+        self.plugin.kill();
+        let output = configured(&self.site, "backup").await;
+        self.plugin.restart();
+        let said = output.out + &output.err;
+        for chain in self.chains.iter().filter(|chain| !chain.is_superseded) {
+            assert!(said.contains(&chain.id), "{}: {said}", chain.id);
+        }
+        self.check_export().await;
         agent.signal("TERM");
         agent.ended().await;
     }
 
+    async fn outlast_outage(&mut self) {
+        if !self.back_up(false).await {
+            return;
+        }
+        self.update(1).await;
+        self.plugin.kill();
+        let site = self.site.clone();
+        let mut agent = daemon(&site).await;
+        self.request_backup().await;
+        self.add_chain();
+        self.update(3).await;
+        self.compact().await;
+        self.plugin.restart();
+        self.request_backup().await;
+        agent.signal("TERM");
+        agent.ended().await;
+        self.chains.last_mut().unwrap().is_rewrapped = true;
+        self.check_export().await;
+    }
+
+    async fn request_backup(&self) {
+        let output = configured(&self.site, "backup").await;
+        assert!(output.succeeded, "{}{}", output.out, output.err);
+    }
+
     /// Only the marks of this backup stay.
-    async fn lose_backup(&self) {
+    async fn lose_backup(&mut self) {
         let newest = self.site.snapshots().await.pop().unwrap()["number"].clone();
         let folders = ["vault/c", "state"].map(|name| self.site.path(name));
         let saved = |folder: &Path| self.site.path("saved").join(folder.file_name().unwrap());
         for folder in &folders {
             copy_folder(folder, &saved(folder));
         }
-        let marks = || {
-            let names = files(&self.site.path("vault/relief"), "").into_keys();
-            Vec::from_iter(names.filter(|name| !name.to_string_lossy().ends_with("-differs")))
-        };
-        let before = marks();
+        let before = files(&self.site.path("vault/relief"), "");
         configured(&self.site, "agent --once").await;
+        let marks = files(&self.site.path("vault/relief"), "").into_keys();
+        self.stale_marks.extend(marks.filter(|mark| !before.contains_key(mark)));
         for folder in &folders {
             fs::remove_dir_all(folder).unwrap();
             fs::rename(saved(folder), folder).unwrap();
@@ -344,18 +386,18 @@ impl History {
             configured(&self.site, &format!("vault pin {newest} --reason test")).await.succeeded
         );
         self.check_export().await;
-        // A prune may raise the floor, below which a mark cannot be checked.
-        for line in [format!("vault unpin {newest}"), "vault prune --keep-last 99".to_owned()] {
-            let output = configured(&self.site, &line).await;
-            assert!(output.succeeded, "{}", output.err);
-        }
-        assert_eq!(marks(), before);
+        assert!(configured(&self.site, &format!("vault unpin {newest}")).await.succeeded);
     }
 
     async fn back_up_without_kms(&mut self) {
         self.plugin.kill();
         self.site.back_up().await;
         self.plugin.restart();
+        self.add_chain();
+        self.check_export().await;
+    }
+
+    fn add_chain(&mut self) {
         let names = files(&self.site.path("vault/relief"), "");
         let mut ids = names.keys().map(|name| name.file_name().unwrap().display().to_string());
         let id = ids.find(|id| self.chains.iter().all(|chain| !id.starts_with(&chain.id))).unwrap();
@@ -366,7 +408,6 @@ impl History {
         set_dates(&self.site.path("vault/relief"), date);
         set_dates(&self.site.path(&format!("vault/c/{id}")), date);
         self.chains.push(Chain { id, writes: self.in_cluster.clone(), ..Chain::default() });
-        self.check_export().await;
     }
 
     /// The last lines of an export, which say what may hold more.
@@ -398,8 +439,6 @@ impl History {
         }
         let status = configured(&self.site, &format!("status --from {replica}")).await;
         assert!(!status.out.contains(ASKS), "{}", status.out);
-        let differences = |store| files(&self.site.path(store), "-differs").len();
-        assert_eq!(differences("replica"), differences("vault"));
         let field = format!("  replicas: [{replica}]\n");
         configure(&self.site, "", &field);
         self.check_export().await;
@@ -449,9 +488,15 @@ async fn only_a_take_over_gives_up_lost_roles_and_commits() {
 
 #[tokio::test]
 #[ignore = "needs a KMS plugin"]
-async fn a_difference_outlasts_its_evidence_and_another_outage() {
+async fn later_writes_and_another_outage_hide_no_lost_value() {
     use Step::*;
-    let accident = [Update(1), BackupWithoutKms, Rewrap, StartOnOldDisk, Backup];
-    let hidden = [Update(3), Compact, Backup, Prune, DaemonLosesKms, HideChain, ReadReplica];
+    let accident = [Update(1), BackupWithoutKms, Rewrap, LostBackup, Prune, StartOnOldDisk];
+    let hidden = [Update(3), Compact, Backup, Prune, DaemonLosesKms, HideChain];
     History::run(&[&accident[..], &hidden].concat()).await;
+}
+
+#[tokio::test]
+#[ignore = "needs a KMS plugin"]
+async fn the_writer_of_a_chain_needs_a_proof_too() {
+    History::run(&[Step::DaemonOutlastsOutage, Step::TakeOver]).await;
 }

@@ -133,7 +133,6 @@ impl Vault {
         let root = missing_root(chain, target).await?;
         check_same_chain(chain, target, &listed, mode).await?;
         if let Some(stands_for) = self.relief_of() {
-            copy_marks(chain, stands_for, target).await?;
             Relief { cluster: chain.access().cluster(), stands_for }.mark(target).await?;
         }
         let mut log = log::compare(chain, target, earlier, &doubted).await?;
@@ -161,7 +160,7 @@ impl Vault {
             }
         }
         if !is_current && self.relief_of().is_none() {
-            copy_marks(chain, chain.access().cluster(), target).await?;
+            copy_marks(chain, target).await?;
         }
         if mode == CopyMode::Mirror && !newest_may_need(chain, &report.unavailable).await {
             // In the vault an agent may be writing. A replica knows neither its uploads nor its

@@ -235,7 +235,7 @@ impl Vault {
             sweeper.commits(self, &commits, self.floor(&commits, options, clocks)).await?;
         }
         report.ended_uploads = self.end_abandoned_uploads(clocks).await;
-        delete_stale_marks(self.chain(), self.store()).await?;
+        delete_stale_marks(self.chain()).await?;
 
         let (swept, wraps) = (sweeper.ids.clone(), sweeper.wrap_ids.clone());
         let given_up = sweeper.given_up.clone();

@@ -4,6 +4,8 @@
 //! it. That needs a snapshot that a quorum has confirmed after the listing. A chain that differs or
 //! cannot be compared is an alarm until it is marked, or until a person gives `--take-over`.
 //!
+//! A mark needs a proof, so later writes cannot end an alarm.
+//!
 //! The chains are listed when the agent starts, once a day, in a requested round, and while an open
 //! chain lacks its mark. In between, each round asks for one object by name for each locked chain.
 
@@ -19,7 +21,7 @@ use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::{ChainError, Names};
 use holdfast_vault::format::ClusterId;
 use holdfast_vault::init::VaultError;
-use holdfast_vault::relief::superseded::{MarkedRelief, marked_reliefs};
+use holdfast_vault::relief::superseded::{MarkedRelief, delete_stale_marks, marked_reliefs};
 use holdfast_vault::{Store, StoreError, Vault};
 use std::ops::Range;
 
@@ -124,6 +126,15 @@ impl ReliefChains {
             let opened = vaults::open_cluster(&context.config, &context.connect, which).await;
             let is_locked = self.note_access(chain, &opened);
             let is_superseded = chain.is_superseded(vault.chain(), vault.head().number).await;
+            // The prune of an earlier release would raise the floor past a stale mark.
+            if !is_superseded
+                && chain.has_marks()
+                && let Some(round) = &mut round
+                && let Err(error) = delete_stale_marks(vault.chain()).await
+            {
+                let text = format!("a stale mark of a fallback chain cannot be deleted: {error}");
+                round.report.warnings.push(text);
+            }
             match &mut round {
                 _ if is_superseded => {}
                 Some(round) if round.takes_over || !is_locked => {
@@ -166,8 +177,7 @@ impl ReliefChains {
         let cluster = chain.relief.cluster;
         let newest = opened.as_ref().ok().and_then(|relief| relief.chain().catalogue().latest());
         // Another agent has added a snapshot during the round.
-        let has_grown = newest.is_some_and(|entry| entry.number > chain.newest_commit);
-        if has_grown && !chain.has_differed {
+        if newest.is_some_and(|entry| entry.number > chain.newest_commit) {
             return false;
         }
         if !round.takes_over && opened.as_ref().is_err_and(|error| error.key_service().is_some()) {
@@ -177,9 +187,8 @@ impl ReliefChains {
             self.doubts.push(Alarm::new(AlarmId::NewLineage, text));
             return false;
         }
-        let is_confirmed = round.is_confirmed && !has_grown;
-        let doubt = self.doubt(vault, chain, opened, is_confirmed).await;
-        let mut is_marked = is_confirmed && (round.takes_over || doubt.is_none());
+        let doubt = self.doubt(vault, chain, opened).await;
+        let mut is_marked = round.is_confirmed && (round.takes_over || doubt.is_none());
         if is_marked
             && let Err(error) = chain.supersede(vault.chain(), round.report.entry.number).await
         {
@@ -205,18 +214,15 @@ impl ReliefChains {
         is_marked
     }
 
-    /// What the chain may have that the vault lacks. A difference from a confirmed snapshot is
-    /// recorded in the store.
+    /// What the chain may have that the vault lacks.
     async fn doubt(
         &mut self,
         vault: &mut Vault,
         chain: &MarkedRelief,
         opened: Result<Vault, OpenError>,
-        is_confirmed: bool,
     ) -> Option<String> {
         let relief = opened.as_ref().map_err(ToString::to_string);
         let state = match ChainContent::of(chain, relief).await {
-            ChainContent::Nothing => return None,
             ChainContent::Unreadable(reason) => return Some(format!("cannot be read ({reason})")),
             ChainContent::State(state) => state,
         };
@@ -227,14 +233,7 @@ impl ReliefChains {
             Ok(mut relief)
                 if state.candidate.quality == Quality::Exact && state.incomplete.is_none() =>
             {
-                let compared = self.comparisons.doubt(vault, &mut relief, chain.has_differed).await;
-                if matches!(compared, Ok(Some(_)))
-                    && is_confirmed
-                    && !chain.has_differed
-                    && let Err(error) = chain.record_difference(vault.store()).await
-                {
-                    tracing::warn!(%error, "Cannot record that a fallback chain differs.");
-                }
+                let compared = self.comparisons.doubt(vault, &mut relief).await;
                 compared.unwrap_or_else(|error| Some(format!("cannot be compared ({error})")))?
             }
             _ => "its newest snapshot is damaged".to_owned(),

@@ -22,13 +22,11 @@ impl Comparisons {
     const LIMIT: usize = 4096;
 
     /// Why the vault's newest snapshot may not continue the newest of `relief`; `None`: it does.
-    /// For a chain that `has_differed`, only the same keys are a proof, as after its restore.
     #[holdfast_vault::boxed(?Send)]
     pub(super) async fn doubt(
         &mut self,
         vault: &mut Vault,
         relief: &mut Vault,
-        has_differed: bool,
     ) -> Result<Option<String>, Failure> {
         let latest = |vault: &Vault| vault.chain().catalogue().latest().cloned();
         let (newest, end) = latest(vault).zip(latest(relief)).ok_or("there is no snapshot")?;
@@ -53,12 +51,9 @@ impl Comparisons {
             descent => descent,
         };
         Ok(match descent? {
-            Descent::Same => None,
-            Descent::Descends => {
-                has_differed.then(|| "an earlier comparison has found a difference".to_owned())
-            }
+            Descent::Contains => None,
             Descent::Unknown(keys) => Some(format!(
-                "the cluster lacks {} of it, and a compaction hides whether that is by deletion",
+                "a compaction hides whether the cluster has changed or lost {} of it",
                 text::count(keys, "key")
             )),
             _ => Some("the cluster has other records up to that revision".to_owned()),

@@ -7,13 +7,11 @@ use holdfast_policies::choice::{Candidate, Holder, Quality};
 use holdfast_restore::candidates::{DefaultState, find_default_state};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
-use holdfast_vault::relief::superseded::{CHAINS_AT_ONCE, MarkedRelief};
+use holdfast_vault::relief::superseded::{CHAINS_AT_ONCE, MarkedRelief, are_superseded};
 use tokio::time::Instant;
 
 /// What a fallback chain holds.
 pub(crate) enum ChainContent {
-    /// It never got a snapshot.
-    Nothing,
     /// Its newest state.
     State(Box<DefaultState>),
     /// It may have a snapshot, but cannot be read for this reason.
@@ -28,10 +26,9 @@ impl ChainContent {
         // The first commit has no snapshot, and neither has that of a rewrap.
         let lists_none = chain.newest_commit <= 1 || opened.as_ref().is_ok_and(is_empty);
         match opened {
-            _ if lists_none && chain.has_differed => {
-                ChainContent::Unreadable("its snapshots are gone".to_owned())
+            _ if lists_none && chain.bodies.is_empty() => {
+                ChainContent::Unreadable("its snapshots are lost or were never stored".to_owned())
             }
-            _ if lists_none && chain.bodies.is_empty() => ChainContent::Nothing,
             _ if lists_none => ChainContent::Unreadable("its snapshot has no commit".to_owned()),
             Ok(vault) => match find_default_state(vault).await {
                 Ok(state) => ChainContent::State(Box::new(state)),
@@ -55,12 +52,12 @@ pub(super) async fn remove_superseded(
     own: &Vault,
     snapshot: u64,
 ) {
-    let checked = stream::iter(listed.iter()).map(|ListedChain { chain, .. }| async move {
-        chain.is_superseded(own.chain(), snapshot).await.then(|| chain.clone())
-    });
-    let superseded: Vec<_> =
-        checked.buffered(CHAINS_AT_ONCE).flat_map(stream::iter).collect().await;
-    listed.retain(|one| !superseded.iter().any(|chain| chain.includes(&one.chain)));
+    let chains = Vec::from_iter(listed.iter().map(|one| one.chain.clone()));
+    for (chain, is_superseded) in
+        chains.iter().zip(are_superseded(&chains, own.chain(), snapshot).await)
+    {
+        listed.retain(|one| !(is_superseded && chain.includes(&one.chain)));
+    }
 }
 
 /// Compares fallback chains with the state that would be used.
@@ -73,21 +70,20 @@ pub(super) struct Fallbacks {
 impl Fallbacks {
     pub(super) async fn candidates(&self, listed: &[ListedChain<'_>]) -> Vec<Candidate> {
         let found = stream::iter(listed).map(|one| self.candidate(one.store, &one.chain));
-        found.buffered(CHAINS_AT_ONCE).flat_map(stream::iter).collect().await
+        found.buffered(CHAINS_AT_ONCE).collect().await
     }
 
-    async fn candidate(&self, store: &StoreContent<'_>, chain: &MarkedRelief) -> Option<Candidate> {
+    async fn candidate(&self, store: &StoreContent<'_>, chain: &MarkedRelief) -> Candidate {
         let (id, advice) = (chain.relief.cluster.to_string(), store.advice(chain.relief.cluster));
         let read = by_deadline(self.deadline, read(store.place, chain)).await;
         let state = match read.unwrap_or_else(|error| ChainContent::Unreadable(error.to_string())) {
-            ChainContent::Nothing => return None,
             ChainContent::State(state) => state,
             ChainContent::Unreadable(reason) => {
                 let text = format!(
                     "a fallback chain cannot be read ({reason}), and may have later snapshots: \
                      {advice}"
                 );
-                return Some(unknown(Holder::FallbackChain, &id, Quality::Unreadable, text));
+                return unknown(Holder::FallbackChain, &id, Quality::Unreadable, text);
             }
         };
         let (mut candidate, newer) = offered(Holder::FallbackChain, &state);
@@ -102,7 +98,7 @@ impl Fallbacks {
                 text::time(state.time_ms)
             )
         };
-        Some(candidate)
+        candidate
     }
 }
 

@@ -1,8 +1,7 @@
 //! The fallback chains about which a recovery would ask. The store tells that without any agent.
 
-use futures::{StreamExt, stream};
 use holdfast_vault::chain::Chain;
-use holdfast_vault::relief::superseded::{CHAINS_AT_ONCE, MarkedRelief, marked_reliefs};
+use holdfast_vault::relief::superseded::{are_superseded, marked_reliefs};
 
 /// Names one chain without a valid mark, and counts the others.
 #[holdfast_vault::boxed]
@@ -11,25 +10,16 @@ pub(super) async fn problem(own: &Chain) -> Option<String> {
         Ok(chains) => chains,
         Err(error) => return Some(format!("cannot look for fallback chains: {error}")),
     };
-    let checked = stream::iter(chains).map(|chain| async move {
-        let is_settled = chain.is_empty() || chain.is_superseded(own, own.head().number).await;
-        (!is_settled).then_some(chain)
-    });
-    let unmarked: Vec<MarkedRelief> =
-        checked.buffered(CHAINS_AT_ONCE).flat_map(stream::iter).collect().await;
-    let chain = unmarked.iter().max_by_key(|chain| chain.has_differed)?;
-    let others = match unmarked.len() - 1 {
+    let superseded = are_superseded(&chains, own, own.head().number).await;
+    let mut unmarked = (chains.iter().zip(superseded)).filter(|(_, is_superseded)| !is_superseded);
+    let (chain, _) = unmarked.next()?;
+    let others = match unmarked.count() {
         0 => String::new(),
         others => format!(" and {others} more"),
     };
-    let reason = if chain.has_differed {
-        "an agent has found that the cluster may lack writes of it"
-    } else {
-        "no agent has confirmed that the cluster continues it"
-    };
     Some(format!(
-        "a recovery would stop to ask about fallback chain {}{others}: {reason}. `holdfast backup` \
-         compares them, and names the next step",
+        "a recovery would stop to ask about fallback chain {}{others}: no agent has confirmed that \
+         the cluster continues it. `holdfast backup` compares them, and names the next step",
         chain.relief.cluster
     ))
 }

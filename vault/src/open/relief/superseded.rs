@@ -3,9 +3,6 @@
 //! A mark is the name `relief/<cluster>/<relief>-<bodies>-<snapshot>-<era>-<commit>-<sha256>`. It
 //! names both chains by their content, because a chain that loses commits uses their numbers again.
 //! So a mark holds for every copy of the two chains, and for nothing else.
-//!
-//! The name `relief/<cluster>/<relief>-differs` records the opposite finding. Later writes and
-//! compactions would hide it from the next comparison.
 
 use super::{CONTENT, LIST_LIMIT, RELIEFS, Relief};
 use crate::chain::access::sha256;
@@ -20,7 +17,6 @@ use std::collections::BTreeSet;
 
 /// How many chains are listed or read at the same time.
 pub const CHAINS_AT_ONCE: usize = 8;
-const DIFFERS: &str = "-differs";
 
 /// A relief chain as a listing shows it.
 #[non_exhaustive]
@@ -34,8 +30,6 @@ pub struct MarkedRelief {
     pub newest_commit: u64,
     /// The bodies of its snapshots. They outlast the loss of a commit, and a rewrap adds none.
     pub bodies: BTreeSet<ObjectId>,
-    /// Whether an agent has ever found that the cluster may not continue it.
-    pub has_differed: bool,
     /// The marks for these bodies.
     marks: Vec<Mark>,
 }
@@ -59,42 +53,48 @@ pub async fn marked_reliefs(
     stream::iter(chains).map(marked).buffered(CHAINS_AT_ONCE).try_collect().await
 }
 
+/// For each of the `chains`, whether this `snapshot` of the cluster's `own` chain supersedes it.
+#[crate::boxed]
+pub async fn are_superseded(chains: &[MarkedRelief], own: &Chain, snapshot: u64) -> Vec<bool> {
+    let checks = Vec::from_iter(chains.iter().map(|chain| chain.is_superseded(own, snapshot)));
+    stream::iter(checks).buffered(CHAINS_AT_ONCE).collect().await
+}
+
 async fn list(store: &Store, stands_for: ClusterId) -> Result<Vec<String>, StoreError> {
     let listed = store.list_all(&format!("{RELIEFS}/{stands_for}"), LIST_LIMIT).await?;
     Ok(listed.into_iter().map(|item| item.name).collect())
 }
 
-/// Copies the differences, and the marks that hold. A relief `chain` cannot check marks.
+/// Copies the marks that hold, and deletes the stale ones of the `target`.
 #[crate::boxed]
-pub(crate) async fn copy_marks(
-    chain: &Chain,
-    cluster: ClusterId,
-    target: &Store,
-) -> Result<(), ChainError> {
-    let names = list(chain.access().store(), cluster).await?;
+pub(crate) async fn copy_marks(own: &Chain, target: &Store) -> Result<(), ChainError> {
+    let cluster = own.access().cluster();
+    let names = list(own.access().store(), cluster).await?;
     if names.is_empty() {
         return Ok(());
     }
-    let is_own = chain.access().cluster() == cluster;
     let present = list(target, cluster).await?;
     for name in names.iter().filter(|name| !present.contains(name)) {
-        let holds = match Mark::of_name(cluster, name) {
-            Some(mark) => is_own && chain.check_witness(&mark.head).await.is_ok(),
-            None => name.ends_with(DIFFERS),
-        };
-        if holds {
+        if let Some(mark) = Mark::of_name(cluster, name)
+            && own.check_witness(&mark.head).await.is_ok()
+        {
             target.put(name, Bytes::from_static(CONTENT)).await?;
         }
     }
-    if is_own { delete_stale_marks(chain, target).await } else { Ok(()) }
+    delete_stale(own, target, present).await
 }
 
 /// Deletes the marks whose commits the cluster's `own` chain has replaced. Nobody could tell that
 /// once its floor has passed them.
 #[crate::boxed]
-pub(crate) async fn delete_stale_marks(own: &Chain, store: &Store) -> Result<(), ChainError> {
+pub async fn delete_stale_marks(own: &Chain) -> Result<(), ChainError> {
+    let store = own.access().store();
+    delete_stale(own, store, list(store, own.access().cluster()).await?).await
+}
+
+async fn delete_stale(own: &Chain, store: &Store, names: Vec<String>) -> Result<(), ChainError> {
     let cluster = own.access().cluster();
-    for name in list(store, cluster).await? {
+    for name in names {
         let mark = Mark::of_name(cluster, &name);
         let Some(mark) = mark.filter(|mark| mark.head.number <= own.head().number) else {
             continue;
@@ -111,10 +111,6 @@ pub(crate) async fn delete_stale_marks(own: &Chain, store: &Store) -> Result<(),
     Ok(())
 }
 
-fn difference_name(relief: Relief) -> String {
-    format!("{}{DIFFERS}", relief.name())
-}
-
 impl MarkedRelief {
     async fn read(store: &Store, relief: Relief, marks: &[String]) -> Result<Self, StoreError> {
         let (era, newest_commit) = newest_listed(store, relief.cluster).await?.unwrap_or_default();
@@ -126,7 +122,6 @@ impl MarkedRelief {
             era,
             newest_commit,
             bodies: bodies.collect(),
-            has_differed: marks.contains(&difference_name(relief)),
             marks: Vec::new(),
         };
         let prefix = chain.prefix();
@@ -136,7 +131,7 @@ impl MarkedRelief {
     }
 
     fn prefix(&self) -> String {
-        let ids: String = self.bodies.iter().map(ToString::to_string).collect();
+        let ids = self.bodies.iter().fold("bodies".to_owned(), |text, id| text + &id.to_string());
         format!("{}-{}-", self.relief.name(), hex(&sha256(ids.as_bytes())[..16]))
     }
 
@@ -144,9 +139,9 @@ impl MarkedRelief {
         format!("{}{snapshot}-{}-{}-{}", self.prefix(), head.era, head.number, head.sha256)
     }
 
-    /// Whether it never got a snapshot. The first commit has none.
-    pub fn is_empty(&self) -> bool {
-        self.newest_commit <= 1 && self.bodies.is_empty() && !self.has_differed
+    /// Whether it has marks, valid or stale.
+    pub fn has_marks(&self) -> bool {
+        !self.marks.is_empty()
     }
 
     /// Whether `other` is a copy of this chain that has no further snapshot.
@@ -169,11 +164,6 @@ impl MarkedRelief {
     pub async fn supersede(&self, own: &Chain, snapshot: u64) -> Result<(), StoreError> {
         let name = self.name_of(&Mark { snapshot, head: own.witness() });
         own.access().store().put(&name, Bytes::from_static(CONTENT)).await
-    }
-
-    /// Records that the cluster may not continue it.
-    pub async fn record_difference(&self, store: &Store) -> Result<(), StoreError> {
-        store.put(&difference_name(self.relief), Bytes::from_static(CONTENT)).await
     }
 }
 
