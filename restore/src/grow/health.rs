@@ -29,6 +29,8 @@ pub(super) struct Tolerance {
     pub(super) absent: Vec<u64>,
     /// The alarm NOSPACE.
     pub(super) no_space: bool,
+    /// The alarm CORRUPT.
+    pub(super) corrupt: bool,
 }
 
 /// Why the cluster is not healthy.
@@ -139,7 +141,9 @@ pub(super) async fn check_members(
         narrator.waiting_for(format!("an answer from member {name}"));
         let (one, status) = reach(&request.client, member, &request.members).await?;
         let is_tolerated = |error: &str| {
-            error.contains("no leader") || tolerance.no_space && error.contains("NOSPACE")
+            error.contains("no leader")
+                || tolerance.no_space && error.contains("NOSPACE")
+                || tolerance.corrupt && error.contains("CORRUPT")
         };
         // All other errors are alarms.
         if let Some(error) = status.errors.iter().find(|error| !is_tolerated(error)) {

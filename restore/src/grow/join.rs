@@ -140,7 +140,7 @@ impl Join {
     /// ids, nor for the end of a NOSPACE alarm.
     #[must_use]
     pub fn unattended(self, absent: Vec<u64>) -> Join {
-        Join { tolerance: Tolerance { absent, no_space: true }, ..self }
+        Join { tolerance: Tolerance { absent, no_space: true, corrupt: false }, ..self }
     }
 
     /// The id of the cluster that has answered.

@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use holdfast_api::client::{Client, ClientError};
+use holdfast_api::etcdserverpb::alarm_request::AlarmAction;
 use holdfast_api::etcdserverpb::{
-    Member, MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest, StatusResponse,
+    AlarmMember, AlarmRequest, AlarmType, Member, MemberAddRequest, MemberPromoteRequest,
+    MemberRemoveRequest, StatusResponse,
 };
 use holdfast_core::ids;
 use tokio::time::{Instant, sleep, timeout};
@@ -350,9 +352,45 @@ impl<'a> Steps<'a> {
             match health::check_members(self.request, &all, &self.tolerance, &self.narrator).await {
                 Ok(reachable) => return Ok(reachable),
                 Err(Problem::Passing(reason)) => wait.for_health(reason).await?,
-                Err(Problem::Lasting(reason)) => return Err(GrowError::Blocked(reason)),
+                Err(Problem::Lasting(reason)) => match self.disarm_removed(&all).await {
+                    Ok(true) => wait.for_health(reason).await?,
+                    Ok(false) => return Err(GrowError::Blocked(reason)),
+                    Err(GrowError::Client(error)) => wait.for_health(passing(error)?).await?,
+                    Err(error) => return Err(error),
+                },
             }
         }
+    }
+
+    /// Ends the CORRUPT alarms of removed members, which etcd keeps. It may have blamed the wrong
+    /// member, so the others must have equal data. `false`: that would not help.
+    async fn disarm_removed(&self, all: &[Member]) -> Result<bool, GrowError> {
+        let call = async |request| {
+            self.client.check("Alarm", self.client.maintenance().alarm(request).await)
+        };
+        let mut alarms = call(AlarmRequest::default()).await.unwrap_or_default().alarms;
+        alarms.retain(|alarm| {
+            let is_removed = all.iter().all(|member| member.id != alarm.member_id);
+            alarm.alarm() == AlarmType::Corrupt && alarm.member_id != 0 && is_removed
+        });
+        if alarms.is_empty() {
+            return Ok(false);
+        }
+        let tolerance = Tolerance { corrupt: true, ..self.tolerance.clone() };
+        let reachable =
+            match health::check_members(self.request, all, &tolerance, &self.narrator).await {
+                Ok(reachable) => reachable,
+                Err(problem) => return Ok(matches!(problem, Problem::Passing(_))),
+            };
+        if health::compare_data(&reachable).await?.is_ok() {
+            for AlarmMember { member_id, alarm } in alarms {
+                call(AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm })
+                    .await?;
+            }
+            // A member reports the alarm until it has applied its end.
+            join_all(reachable.iter().map(|one| one.member().linearizable_header())).await;
+        }
+        Ok(true)
     }
 
     /// Waits until all voters answer, and compares their data.
