@@ -588,6 +588,26 @@ class LostNode(Recovery):
         site.first.succeed(HEALTHY % "https://10.0.0.1:2379,https://10.0.0.2:2379")
 
 
+class DivergedMember(Recovery):
+    """cp3 serves a wrong value, and etcd has marked it as corrupt."""
+
+    page, sections, recovered = "diverged-member.md", ("",), ("cp3",)
+
+    def begin(self, site):
+        third = site.nodes["cp3"]
+        third.succeed("systemctl stop etcd; sed -i s/value-7/wrong-7/ /var/lib/etcd/member/snap/db; systemctl start etcd")
+        site.first.succeed(HEALTHY % ALL)
+        expect(third.succeed("holdfast backup"), "differs from the majority")
+        third.succeed(TwoSurvivorsOfFive.ALARM)
+        expect(site.first.succeed("holdfast backup"), "CORRUPT, and refuses all writes")
+        self.refuse(site, "--join cp2", "etcd refuses writes")
+
+    def end(self, site):
+        super().end(site)
+        said = site.nodes["cp3"].succeed(f"grep -rq wrong-7 /var/lib/etcd.holdfast-*; ({CLIENT}; holdfast ctl put /after all); holdfast backup")
+        assert "ALARM" not in said, said
+
+
 class ByHand(Emergency):
     """Takes steps by number and sections by name; with a node's name, a step is taken only there."""
 

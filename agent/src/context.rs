@@ -6,6 +6,7 @@ mod nodes;
 pub(crate) use nodes::{RENEWAL_MS, Tenure};
 
 use crate::config::Config;
+use crate::etcd::failures::FailedMember;
 use crate::report::alarm::{Alarm, AlarmId};
 use crate::report::health::Problem;
 use crate::report::hooks::HookStatus;
@@ -45,6 +46,12 @@ impl Context {
     /// The newest commit that this agent has seen.
     pub(crate) fn witness(&self) -> Option<Witness> {
         self.shared.lock().state.witness.clone()
+    }
+
+    /// The members that differ from the majority.
+    pub(crate) fn outvoted(&self) -> Vec<FailedMember> {
+        let state = &self.shared.lock().state;
+        state.failed_members.iter().filter(|member| member.is_outvoted()).cloned().collect()
     }
 
     /// Opens the vault from the store and the key files alone.

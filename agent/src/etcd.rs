@@ -11,3 +11,5 @@ pub mod stream;
 pub mod survey;
 pub(crate) mod users;
 pub(crate) mod v2;
+pub(crate) mod vote;
+pub(crate) mod voters;

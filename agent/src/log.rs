@@ -15,6 +15,7 @@ mod link;
 mod recorder;
 pub mod rival;
 mod rollback;
+mod source;
 mod spool;
 mod term;
 mod upload;
@@ -67,6 +68,8 @@ enum LogError {
          up all the same, run `holdfast backup --take-over`"
     )]
     Refused,
+    #[error("its member differs from the majority, and no other member answers")]
+    Outvoted,
 }
 
 /// What the parts of the log share.
@@ -80,6 +83,8 @@ struct Log<'a> {
     renewals: RefCell<election::Renewals>,
     /// An epoch whose writer has just been watched, and has added nothing.
     silent_epoch: Cell<u64>,
+    /// Whether a round was requested for what the last comparison of the members has found.
+    has_asked_for_vote: Cell<bool>,
     /// The epoch that this agent writes, if the vault packs its log.
     bundled_epoch: RefCell<Option<LogEpoch>>,
 }
@@ -108,6 +113,7 @@ pub(crate) async fn run(
         access: vault.access().clone(),
         renewals: RefCell::default(),
         silent_epoch: Cell::default(),
+        has_asked_for_vote: Cell::default(),
         bundled_epoch: RefCell::default(),
         spool: Arc::new(spool),
     };

@@ -1,8 +1,8 @@
 //! One backup round: from a member's snapshot stream to a verified snapshot in the vault.
 //!
 //! ```text
-//! reach the store → plan → choose a member → stream into the spool
-//!   → first pass: which records are alive → ask the same member for HashKV(R)
+//! reach the store → compare the members → plan → choose one → stream into the spool
+//!   → first pass: which records are alive → ask that member and a second for HashKV(R)
 //!   → second pass: into the vault, with HashKV computed beside it → commit → read back
 //! ```
 //!
@@ -22,6 +22,7 @@ mod findings;
 mod from_log;
 mod from_server;
 pub mod import;
+mod majority;
 mod plan;
 mod recognition;
 mod store;
@@ -52,6 +53,7 @@ use holdfast_vault::vault::Vault;
 use plan::{LogState, Plan, Reading, Situation};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use take::Content;
@@ -68,6 +70,7 @@ pub struct Round<'a> {
     now_ms: i64,
     /// The agent's state at that time.
     state: AgentState,
+    agreement: RefCell<Option<Rc<majority::Agreement>>>,
     /// `--take-over`.
     pub(crate) takes_over: bool,
     /// Whether it has stored a state that had all which a quorum had confirmed.
@@ -128,6 +131,7 @@ impl<'a> Round<'a> {
             checksums,
             now_ms,
             state,
+            agreement: RefCell::default(),
             takes_over: false,
             has_stored_confirmed: Cell::default(),
         }
@@ -166,6 +170,15 @@ impl<'a> Round<'a> {
     /// See [`RoundError`].
     #[holdfast_vault::boxed(?Send)]
     pub async fn run(&self, vault: &mut Vault) -> Result<RoundReport, RoundError> {
+        match self.attempt(vault).await {
+            // All that this member has said about the vault's history is void too.
+            Err(RoundError::Outvoted { .. }) => self.attempt(vault).await,
+            done => done,
+        }
+    }
+
+    #[holdfast_vault::boxed(?Send)]
+    async fn attempt(&self, vault: &mut Vault) -> Result<RoundReport, RoundError> {
         self.timed("store", vault.refresh()).await?;
         self.metrics.store_reachable.set(1);
         let known = vault.head().number;
@@ -184,7 +197,10 @@ impl<'a> Round<'a> {
         let plan = self.plan(left_log.is_some(), incident.is_some());
         let audit = if plan.audits_log { self.audit(vault).await? } else { Audit::NoSnapshot };
         let (mut taken, audit) = match (plan.reading, audit) {
-            (Reading::Changes, Audit::Passed(taken)) => (*taken, Audit::NoSnapshot),
+            (Reading::Changes, Audit::Passed(taken)) => {
+                self.confirm(&taken.choice, taken.content.asked_hash()).await?;
+                (*taken, Audit::NoSnapshot)
+            }
             (Reading::Changes, Audit::NoSnapshot) => {
                 (self.take_since(vault).await?, Audit::NoSnapshot)
             }

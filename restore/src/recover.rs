@@ -46,6 +46,8 @@ mod survivor;
 pub mod undo;
 
 pub use earlier::stored_node;
+#[doc(hidden)]
+pub use probe::client_urls;
 pub use probe::versions;
 
 use std::path::{Path, PathBuf};

@@ -1,6 +1,5 @@
-//! A member's disk damages a value. The backup keeps both versions, compares with the other members
-//! and reports which member is corrupt; a restore has the version of the majority. A member whose
-//! database cannot be read is skipped.
+//! A member's disk damages a value. The majority outvotes that member. Without a majority the vault
+//! keeps both versions. A member whose database cannot be read is skipped.
 
 use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
@@ -92,18 +91,14 @@ async fn majority_of_members_identifies_the_corrupt_one() {
     corrupt_value(&cluster.members[at]);
     cluster.members[at].boot().await;
     let output = site.back_up().await.out;
-    assert!(output.contains(&format!("taken from {}", order[0])), "{output}");
-    let verdict =
-        format!("2 of 3 members have the version that a restore uses: {} is corrupt", order[0]);
-    assert!(output.contains("is contested") && output.contains(&verdict), "{output}");
+    assert!(!output.contains(&format!("taken from {}", order[0])), "{output}");
+    let alarm = format!("at {} differs from the majority", order[0]);
+    assert!(output.contains(&alarm), "{output}");
 
-    assert_eq!(contested_results(&site).await, [""], "the members are asked after the commit");
-    assert_value_is_restored(&site, "contested").await;
-
-    // The corrupt member is asked last from now on, and the alarm stays.
+    // The alarm stays.
     contents::put(&cluster.client(), one("/registry/pods/b", b"more"), 1).await.unwrap();
     let output = site.back_up().await.out;
-    assert!(output.contains(&format!("at {} gives no sound snapshot", order[0])), "{output}");
+    assert!(output.contains(&alarm), "{output}");
     assert_eq!(site.snapshots().await.pop().unwrap()["contested"], false);
     assert_value_is_restored(&site, "restored").await;
 }
@@ -122,7 +117,11 @@ async fn a_restore_has_the_version_of_the_majority_although_the_vault_got_the_ot
     cluster.members[at].stop().await;
     corrupt_value(&cluster.members[at]);
     cluster.members[at].boot().await;
+    // Without the third member, nothing outvotes it.
+    cluster.elect((at + 1) % 3).await;
+    cluster.members[(at + 2) % 3].stop().await;
     assert!(site.back_up().await.out.contains(&format!("taken from {}", order[0])));
+    cluster.members[(at + 2) % 3].boot().await;
     cluster.members[at].stop().await;
     let output = site.back_up().await.out;
     assert!(output.contains("2 of 3 members have the streamed version"), "{output}");
@@ -144,10 +143,8 @@ async fn a_member_whose_last_record_is_corrupt_begins_no_lineage() {
     cluster.members[at].stop().await;
     corrupt_value(&cluster.members[at]);
     cluster.members[at].boot().await;
-    let config = site.path("agent.yaml").display().to_string();
-    let refusal = site.refuse(&["agent", "--once", "--config", &config]).await;
-    assert!(refusal.contains("another HashKV than most members"), "{refusal}");
-    assert!(site.back_up().await.out.contains("replace that member"));
+    let output = site.back_up().await.out;
+    assert!(output.contains("replace that member") && !output.contains("history"), "{output}");
     assert_value_is_restored(&site, "restored").await;
 }
 
@@ -173,9 +170,14 @@ async fn member_with_two_urls_has_one_vote() {
     cluster.members[at].stop().await;
     corrupt_value(&cluster.members[at]);
     cluster.members[at].boot().await;
+    cluster.elect((at + 1) % 3).await;
+    cluster.members[(at + 2) % 3].stop().await;
     let output = site.back_up().await.out;
     assert!(output.contains(&format!("taken from {own}")), "{output}");
-    assert!(output.contains("no majority among 2 members"), "{output}");
+    assert!(output.contains("no majority among 3 members"), "{output}");
+    assert!(output.contains("differ, and there is no majority"), "{output}");
+    assert_eq!(contested_results(&site).await, [""], "the members are asked after the commit");
+    assert_value_is_restored(&site, "contested").await;
 }
 
 /// The damaged member still returns a normal status.

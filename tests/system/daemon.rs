@@ -21,6 +21,7 @@ mod layouts;
 mod locks;
 mod log_space;
 pub(crate) mod logged;
+mod majority;
 mod monitor;
 pub(crate) mod node_files;
 mod one_policy;

@@ -405,8 +405,10 @@ impl Daemon {
         match &done.report {
             Some(report) => {
                 let mut summary = RoundSummary::from(report);
-                let state = &self.context.shared.lock().state;
+                let current = self.context.shared.lock();
+                let state = &current.state;
                 summary.warnings = state.warnings();
+                summary.warnings.extend(current.not_compared.clone());
                 for (part, error) in state.alarms.outages() {
                     summary.warnings.push(format!("the agent still has an alarm: {part}: {error}"));
                 }

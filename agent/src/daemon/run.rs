@@ -320,6 +320,7 @@ async fn one_round(
         }
     }
     report.warnings = context.shared.lock().state.warnings();
+    report.warnings.extend(context.shared.lock().not_compared.clone());
     if !interrupted {
         tokio::select! {
             failed = tend_stores(context, worker) => report.warnings.extend(failed),

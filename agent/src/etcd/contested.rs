@@ -125,9 +125,21 @@ pub async fn ask_members(
     stored: &StoredVersions,
     newest: i64,
 ) -> Verdict {
-    let mut others = Vec::new();
+    ask_voters((client.members(), 0), source, record, stored, newest).await
+}
+
+/// The same among these `members`, and so many `silent` ones.
+pub(crate) async fn ask_voters(
+    (members, silent): (&[Member], usize),
+    source: &Choice,
+    record: &Streamed,
+    stored: &StoredVersions,
+    newest: i64,
+) -> Verdict {
+    let unreached = MemberVersion::NoAnswer("it cannot be reached".to_owned());
+    let mut others = vec![("a member".to_owned(), unreached); silent];
     let mut answered_ids = BTreeSet::from([source.status.member_id]);
-    for member in client.members().iter().filter(|member| member.endpoint() != source.endpoint) {
+    for member in members.iter().filter(|member| member.endpoint() != source.endpoint) {
         let answer = ask(member, record, newest).await;
         let header = answer.as_ref().ok().and_then(|answer| answer.header);
         if header.is_some_and(|header| !answered_ids.insert(header.member_id)) {

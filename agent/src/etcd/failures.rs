@@ -3,13 +3,25 @@
 //!
 //! `Status` does not show these failures: a member answers it while a defragmentation blocks the
 //! stream, and while a page of its database is damaged.
+//!
+//! A member that the majority has outvoted is listed too. It is never asked, and no time ends that.
 
+use super::vote::{Ballot, Dissent};
 use serde::{Deserialize, Serialize};
 
 /// How long a member is asked last. Then it can show that it works again.
 const REMEMBERED_MS: i64 = 86_400_000;
 /// A limit above the number of members of any cluster.
 const MOST_MEMBERS: usize = 64;
+
+/// The reasons of outvoted members. The state file has nothing else to tell them by.
+const DISSENTS: [(Dissent, &str); 4] = [
+    (Dissent::Silent, "it was silent when the others contradicted the vault"),
+    (Dissent::Unordered, "it differs from the majority, and may have more revisions"),
+    (Dissent::NotAhead, "it differs from the majority"),
+    (Dissent::Ahead, "it differs from the majority, and had more revisions"),
+];
+pub(crate) const RUNBOOK: &str = "docs/runbooks/diverged-member.md";
 
 /// A failed stream.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -34,15 +46,68 @@ impl FailedMember {
         self.member_id == format!("{member_id:x}")
     }
 
+    pub(crate) fn dissent(&self) -> Option<Dissent> {
+        DISSENTS.iter().find(|(_, reason)| *reason == self.reason).map(|(dissent, _)| *dissent)
+    }
+
+    pub(crate) fn is_outvoted(&self) -> bool {
+        self.dissent().is_some()
+    }
+
+    /// Whether it is outvoted, but may have writes that the majority has lost.
+    pub(crate) fn may_be_ahead(&self) -> bool {
+        self.dissent().is_some_and(|dissent| dissent != Dissent::NotAhead)
+    }
+
     /// An alarm if its database is damaged.
     pub fn alarm(&self) -> Option<String> {
-        self.damaged.then(|| {
-            format!(
-                "member {} at {} gives no sound snapshot: {}; replace that member",
-                self.member_id, self.endpoint, self.reason
-            )
-        })
+        let FailedMember { member_id, endpoint, reason, damaged, .. } = self;
+        let finding = match self.dissent() {
+            None => format!("at {endpoint} gives no sound snapshot: {reason}; replace that member"),
+            Some(Dissent::NotAhead) => format!(
+                "at {endpoint} differs from the majority, and is not backed up; replace that \
+                 member: {RUNBOOK}"
+            ),
+            Some(Dissent::Unordered | Dissent::Ahead) => format!(
+                "at {endpoint} differs from the majority, and may have writes that the majority \
+                 has lost; keep its data, and follow {RUNBOOK}"
+            ),
+            Some(Dissent::Silent) => format!(
+                "gave no answer when the others contradicted the vault, and may have writes that \
+                 the majority has lost; keep its data, and follow {RUNBOOK}"
+            ),
+        };
+        damaged.then(|| format!("member {member_id} {finding}"))
     }
+}
+
+/// Records a vote against a member. That it was ahead stands, also if the majority overtakes it.
+pub(crate) fn outvote(
+    known: &mut Vec<FailedMember>,
+    (id, endpoint): (u64, &str),
+    dissent: Dissent,
+    at_ms: i64,
+) {
+    if !known.iter().any(|one| one.is(id) && one.dissent() >= Some(dissent)) {
+        let (member_id, endpoint) = (format!("{id:x}"), endpoint.to_owned());
+        let reason = DISSENTS[dissent as usize].1.to_owned();
+        let failed = FailedMember { member_id, endpoint, reason, at_ms, damaged: true };
+        update(known, &[failed], None, at_ms);
+    }
+}
+
+/// Forgets members that are no `voters` any more, and a vote against the only one that is left.
+pub(crate) fn forget_replaced(known: &mut Vec<FailedMember>, voters: &[u64]) {
+    known.retain(|one| match voters {
+        [] => true,
+        [_] if one.is_outvoted() => false,
+        _ => voters.iter().any(|id| one.is(*id)),
+    });
+}
+
+/// The ballots of all other members.
+pub(crate) fn without(ballots: &[Ballot], members: &[FailedMember]) -> Vec<Ballot> {
+    ballots.iter().filter(|ballot| !members.iter().any(|one| one.is(ballot.id))).cloned().collect()
 }
 
 /// Adds the failures of a round. Removes old ones, and those of the member that gave a stream.
@@ -55,7 +120,8 @@ pub fn update(
     known.retain(|one| {
         let is_old = !(0..REMEMBERED_MS).contains(&now_ms.saturating_sub(one.at_ms));
         let is_renewed = new.iter().any(|newer| newer.member_id == one.member_id);
-        !is_old && !is_renewed && succeeded.is_none_or(|member_id| !one.is(member_id))
+        let is_over = is_old || succeeded.is_some_and(|member_id| one.is(member_id));
+        !is_renewed && (one.is_outvoted() || !is_over)
     });
     known.extend(new.iter().cloned());
     let excess = known.len().saturating_sub(MOST_MEMBERS);
@@ -65,6 +131,24 @@ pub fn update(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_vote_outlasts_any_clock_and_ends_with_the_member() {
+        let mut known = Vec::new();
+        for (dissent, _) in DISSENTS {
+            outvote(&mut known, (1, "a"), dissent, 5);
+            assert_eq!(known[0].dissent(), Some(dissent));
+        }
+        outvote(&mut known, (1, "a"), Dissent::NotAhead, 5);
+        for clock_ms in [0, 2 * REMEMBERED_MS] {
+            update(&mut known, &[], Some(1), clock_ms);
+        }
+        for (voters, stays) in [(&[][..], true), (&[1, 2], true), (&[1], false), (&[2, 3], false)] {
+            let mut known = known.clone();
+            forget_replaced(&mut known, voters);
+            assert_eq!(known.iter().any(FailedMember::may_be_ahead), stays, "{voters:?}");
+        }
+    }
 
     #[test]
     fn a_failure_is_kept_until_a_stream_succeeds_or_a_day_has_passed() {

@@ -1,13 +1,14 @@
 //! Chooses the member that gives the snapshot, with a reason for each endpoint. No input or output
 //! happens here.
 //!
-//! - A learner, a member with a CORRUPT alarm and a member of another cluster are never asked.
+//! - A learner, an outvoted member, a member with a CORRUPT alarm and a member of another cluster
+//!   are never asked.
 //! - A voting follower is preferred to the leader, which has more work.
 //! - A member that lags is asked only if there is no quorum, and the reason says so.
 //! - Between equal members the order of the configuration decides.
 //! - A member whose last stream failed is asked after the others, and only once in a round.
 
-use crate::etcd::failures::FailedMember;
+use crate::etcd::failures::{FailedMember, RUNBOOK};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -191,6 +192,16 @@ impl Survey {
         )
     }
 
+    /// The alarms for all of etcd's CORRUPT alarms.
+    pub(crate) fn alarms(&self) -> Vec<String> {
+        let named = self.corrupt.iter().filter(|id| **id != 0).map(|id| {
+            format!(
+                "etcd has marked member {id:x} CORRUPT, and refuses all writes; follow {RUNBOOK}"
+            )
+        });
+        self.alarm().map(str::to_owned).into_iter().chain(named).collect()
+    }
+
     fn previous_failure(&self, answer: &MemberStatus) -> Option<&FailedMember> {
         self.failed.iter().find(|failed| failed.is(answer.member_id))
     }
@@ -205,6 +216,9 @@ impl Survey {
         }
         if self.corrupt.contains(&answer.member_id) {
             return (Rank::Excluded, "it has a CORRUPT alarm".to_owned());
+        }
+        if let Some(failure) = self.previous_failure(answer).filter(|one| one.is_outvoted()) {
+            return (Rank::Excluded, failure.reason.clone());
         }
         if let Some(reason) = self.tried.get(&answer.member_id) {
             return (Rank::Excluded, reason.clone());

@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 
 /// The largest message taken from a member, and so the largest piece of a stream. Upstream sends
 /// pieces of 32 KiB.
-const MESSAGE_LIMIT_BYTES: usize = 8 << 20;
+pub(crate) const MESSAGE_LIMIT_BYTES: usize = 8 << 20;
 
 /// Why the cluster cannot be asked.
 #[derive(Debug, thiserror::Error)]
@@ -46,7 +46,16 @@ pub fn connect(config: &EtcdConfig) -> Result<Client, ConnectError> {
 /// # Errors
 /// As [`connect`].
 pub fn connect_with_limit(config: &EtcdConfig, limit: usize) -> Result<Client, ConnectError> {
-    Ok(Client::lazy(ClientConfig { max_message_bytes: limit, ..client_config(config)? })?)
+    connect_to(config, config.endpoints.clone(), limit)
+}
+
+/// The same for other endpoints than the configured ones.
+pub(crate) fn connect_to(
+    config: &EtcdConfig,
+    endpoints: Vec<String>,
+    max_message_bytes: usize,
+) -> Result<Client, ConnectError> {
+    Ok(Client::lazy(ClientConfig { endpoints, max_message_bytes, ..client_config(config)? })?)
 }
 
 /// The settings of such a client.

@@ -4,11 +4,14 @@ use super::LogError;
 use super::election::Lease;
 use super::recorder::Recorder;
 use super::rival;
+use super::source::Source;
 use super::{Incident, Log, OpenVault, Role};
 use crate::config::machine;
 use crate::etcd::continuity::{Continuity, HistoryEnd};
+use crate::etcd::survey::{MESSAGE_LIMIT_BYTES, connect_to};
 use crate::report::outage::Outage;
 use crate::report::state::ClusterMark;
+use holdfast_api::client::Client;
 use holdfast_policies::duration::millis;
 use holdfast_restore::evidence::is_refused;
 use holdfast_vault::chain::ChainError;
@@ -74,7 +77,7 @@ impl Log<'_> {
         let served_revision = stored.newest().await?.map_or(0, |last| last.message.served_revision);
         let (end, last) = HistoryEnd::of(vault, &stored).await?;
         // The agent of another cluster has a lease of its own, and must not replace the right one.
-        let is_unknown = match end.ask(lease.client.serving().await?.0).await? {
+        let is_unknown = match self.continuity(&end, &lease.client).await? {
             Continuity::Continues { header, compact_revision } => {
                 self.link.source.send_replace((header.cluster_id, header.raft_term));
                 compact_revision > end.revision.max(latest.revision)
@@ -137,6 +140,23 @@ impl Log<'_> {
         self.link.stored.send_replace(new.after_revision);
         self.context.metrics.log.revision.set(new.after_revision);
         Ok(Some(Recorder::new(self, writer, &start, end)))
+    }
+
+    /// Whether the cluster continues the vault. One member that differs does not speak for it.
+    async fn continuity(&self, end: &HistoryEnd, client: &Client) -> Result<Continuity, LogError> {
+        let (member, header) = client.serving().await?;
+        let own = end.ask(member).await?;
+        if (matches!(own, Continuity::Differs(_)) || self.is_outvoted(header.member_id))
+            && let Source::Differs(others) =
+                self.check_source(client, member, header.member_id).await
+        {
+            if others.is_empty() {
+                return Err(LogError::Outvoted);
+            }
+            let others = connect_to(&self.context.config.etcd, others, MESSAGE_LIMIT_BYTES)?;
+            return Ok(end.ask(others.serving().await?.0).await?);
+        }
+        Ok(own)
     }
 
     /// Fails if this cluster is refused. `false`: the last writer had to be watched first.

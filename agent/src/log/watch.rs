@@ -11,9 +11,10 @@
 use super::Incident;
 use super::events::{Assembler, WatchFault, stored};
 use super::recorder::Recorder;
+use super::source::Source;
 use crate::etcd::continuity::{Continuity, compact_revision};
 use crate::etcd::leases;
-use crate::etcd::survey::{ConnectError, connect_with_limit};
+use crate::etcd::survey::{ConnectError, connect_to, connect_with_limit};
 use crate::report::outage::Outage;
 use futures::{Stream, StreamExt, stream};
 use holdfast_api::client::{ClientError, Member};
@@ -61,6 +62,10 @@ enum Interruption {
     CaughtUp,
     #[error("a deletion of about {0} keys is too large for it")]
     MassDeletion(i64),
+    #[error("the member differs from the others")]
+    Diverged,
+    #[error("no member of the majority answers")]
+    NoSoundMember,
     #[error("{0}")]
     OtherHistory(String),
     #[error(transparent)]
@@ -111,6 +116,8 @@ impl Recorder<'_> {
                     "etcd compacted them before they were read".to_owned(),
                 )?,
                 Interruption::CaughtUp => continue,
+                // Another agent may reach one.
+                Interruption::NoSoundMember => break,
                 Interruption::Fault(WatchFault::TooLarge(revision)) => {
                     self.skip_to(revision, text.clone())?;
                 }
@@ -150,8 +157,20 @@ impl Recorder<'_> {
     ) -> Result<Infallible, Interruption> {
         let (etcd, every) = (&self.log.context.config.etcd, self.log.config.recovery_point);
         let client = connect_with_limit(etcd, MESSAGE_LIMIT_BYTES)?;
-        let (member, has_fragments) =
-            (client.serving().await?.0, self.through() < fragments_through);
+        let log = self.log;
+        let others;
+        let (mut member, mut header) = client.serving().await?;
+        if let Source::Differs(endpoints) =
+            log.check_source(&client, member, header.member_id).await
+        {
+            if endpoints.is_empty() {
+                return Err(Interruption::NoSoundMember);
+            }
+            others = connect_to(etcd, endpoints, MESSAGE_LIMIT_BYTES)?;
+            (member, header) = others.serving().await?;
+        }
+        let mut differing = pin!(log.until_differing(&client, member, header.member_id));
+        let has_fragments = self.through() < fragments_through;
         let (mut session, mut responses) = self.begin(member, has_fragments).await?;
         let mut marks = pin!(marks(member, every, self.object.compact_revision));
         let mut lists = pin!(lease_lists(member, every));
@@ -160,6 +179,9 @@ impl Recorder<'_> {
             let latest = self.unsealed_since.unwrap_or_else(Instant::now) + every + MAX_DELAY;
             tokio::select! {
                 response = responses.message() => {
+                    if log.is_outvoted(header.member_id) {
+                        return Err(Interruption::Diverged);
+                    }
                     if response.as_ref().is_err_and(is_too_large) {
                         return Err(self.oversized(member).await?);
                     }
@@ -168,6 +190,7 @@ impl Recorder<'_> {
                 }
                 Some(mark) = marks.next() => due = Some(self.next_mark(due, mark?, &session)?),
                 Some(list) = lists.next() => self.add_leases(list),
+                () = &mut differing => return Err(Interruption::Diverged),
                 _ = wanted.changed() => {}
                 () = tokio::time::sleep_until(latest) => {}
             }
@@ -175,6 +198,9 @@ impl Recorder<'_> {
             let is_wanted = (after + 1..=through).contains(&wanted.borrow());
             let mut seals = is_wanted || self.has_news() && Instant::now() >= latest;
             if let Some(mark) = due.take_if(|mark| mark.revision <= through) {
+                if log.is_outvoted(header.member_id) {
+                    return Err(Interruption::Diverged);
+                }
                 outage.ended();
                 (self.object.complete_ms, session.marked) = (mark.time_ms, mark.asked);
                 let is_first = self.writer.last().number == 0;

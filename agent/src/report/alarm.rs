@@ -10,9 +10,9 @@ use std::fmt;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum AlarmId {
-    /// The cluster has a CORRUPT alarm that names no member.
+    /// The cluster has a CORRUPT alarm.
     CorruptCluster,
-    /// A member's database is damaged.
+    /// A member's database is damaged, or members differ.
     DamagedMember,
     /// The cluster's history differs from the one in the vault, so a new lineage began; or it may
     /// differ from that of a relief chain.

@@ -70,6 +70,8 @@ pub struct CurrentState {
     pub started: Timestamp,
     pub(crate) seen: Seen,
     pub(crate) nodes: KnownNodes,
+    /// Why no second member has confirmed the last backup. That fails no health check.
+    pub(crate) not_compared: Option<String>,
     /// Whether the daemon has tried to read the findings of others.
     pub(crate) has_looked: bool,
     /// One message for each damaged object that the newest snapshot needs.

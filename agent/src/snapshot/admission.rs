@@ -33,13 +33,29 @@ impl Round<'_> {
             (vault.head().lineage.clone().unwrap_or_default(), mark(vault, status));
         let has_log = self.config.revision_log.is_some();
         let rule = rival::rule(&self.state, &refused, &head, vault.head().epoch, has_log);
-        let rule = if self.takes_over { Rule::Confirm } else { rule };
+        let rule = match rule {
+            _ if self.takes_over => Rule::Confirm,
+            Rule::UnlessAdvancing if self.is_fed_by_outvoted(vault, status).await? => Rule::Begin,
+            rule => rule,
+        };
         match rival::evidence_against_successor(self.context, vault, rule).await? {
             Some(evidence) => {
                 Err(RoundError::StillWritten { evidence, reason: reason.into(), refused })
             }
             None => Ok(rule == Rule::Confirm),
         }
+    }
+
+    /// Whether the log's writer is an agent of this cluster that may follow an outvoted member.
+    async fn is_fed_by_outvoted(
+        &self,
+        vault: &Vault,
+        status: &MemberStatus,
+    ) -> Result<bool, RoundError> {
+        Ok(!self.context.outvoted().is_empty()
+            && !self.link.is_outsider()
+            && vault.newest_facts().await?.etcd_cluster_id == status.cluster_id
+            && rival::is_lease_renewed(&self.connect().await?, vault).await?)
     }
 
     /// Fails if another cluster writes the log, although this one has the same history so far.

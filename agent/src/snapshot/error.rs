@@ -101,15 +101,12 @@ pub enum RoundError {
          this cluster another vault. To back it up here instead, run `holdfast backup --take-over`"
     )]
     Claimed(String),
-    /// The member's records differ from the vault's and from those of the other members.
-    #[error(
-        "{endpoint} has other records than the vault, and another HashKV than most members: \
-         {others}; replace that member"
-    )]
+    /// The member's records differ from those of the other members.
+    #[error("{endpoint} has another HashKV than most members: {others}; replace that member")]
     Outvoted {
         /// The member.
         endpoint: String,
-        /// The hashes of the others.
+        /// The others.
         others: String,
     },
     /// The snapshot was stored, but reading it back failed.

@@ -38,6 +38,7 @@ pub(super) enum Audit {
 pub(super) struct Mismatch {
     base: CatalogueEntry,
     history: Arc<History>,
+    asked: HashKv,
     text: String,
 }
 
@@ -52,7 +53,7 @@ impl Round<'_> {
         let latest = vault.chain().catalogue().latest()?;
         let reported =
             incident.filter(|open| open.left_lineage.as_ref() == Some(&latest.lineage_id));
-        let is_settled = self.link.role() == Role::Active || vault.head().log_epochs().is_empty();
+        let is_settled = self.is_watch_sound().await || vault.head().log_epochs().is_empty();
         if is_settled && reported.is_none() {
             return None;
         }
@@ -62,7 +63,7 @@ impl Round<'_> {
             if end.revision <= latest.revision && reported.is_none() {
                 return Ok(None);
             }
-            let client = crate::etcd::survey::connect(&self.config.etcd)?;
+            let client = self.connect().await?;
             Ok::<_, RoundError>(match end.ask(client.serving().await?.0).await? {
                 Continuity::Continues { .. } => None,
                 Continuity::Differs(reason) => {
@@ -77,13 +78,21 @@ impl Round<'_> {
         })
     }
 
+    /// Whether this agent writes the log, and has had the time to leave any member that differs.
+    async fn is_watch_sound(&self) -> bool {
+        let known = &self.state.failed_members;
+        self.link.role() == Role::Active
+            && self.agreement().await.is_ok_and(|members| !members.is_news(known))
+    }
+
     /// Audits the log. A failure is recorded in the vault at once, so that restores warn of it.
     #[holdfast_vault::boxed(?Send)]
     pub(super) async fn audit(&self, vault: &mut Vault) -> Result<Audit, RoundError> {
-        if self.link.role() != Role::Active {
+        if !self.is_watch_sound().await {
             return Ok(Audit::NoSnapshot);
         }
         let target = self.choose().await?;
+        let source = target.choice.clone();
         match self.timed("audit", self.try_audit(vault, target)).await {
             // Another cluster has taken the vault, and the recorder has not noticed that yet.
             Ok(Audit::Failed(_)) | Err(AuditError::Incomplete(_))
@@ -92,6 +101,7 @@ impl Round<'_> {
                 Ok(Audit::NoSnapshot)
             }
             Ok(Audit::Failed(mismatch)) => {
+                self.confirm(&source, Some(mismatch.asked)).await?;
                 self.metrics.log.incidents.inc();
                 vault.record_failed_audit(&mismatch.base, mismatch.history.revision).await?;
                 Ok(Audit::Failed(mismatch))
@@ -154,7 +164,7 @@ impl Round<'_> {
                 member.endpoint(),
                 asked.hash
             );
-            return Ok(Audit::Failed(Box::new(Mismatch { base, history, text })));
+            return Ok(Audit::Failed(Box::new(Mismatch { base, history, asked, text })));
         }
         tracing::info!(revision = asked.revision, "The revision log gives the member's HashKV.");
         let mut logged = self.logged(&target, &reader, other, history, (found, asked))?;

@@ -7,8 +7,8 @@ use super::recognition::Recognition;
 use super::take::Content;
 use super::{MemberSnapshot, Round, RoundError, RoundReport, Stored};
 use crate::etcd::contested::{self, Side, Verdict};
-use crate::etcd::failures::FailedMember;
-use crate::etcd::{hash, v2};
+use crate::etcd::v2;
+use crate::etcd::voters::Voters;
 use crate::report::alarm::{Alarm, AlarmId};
 use holdfast_core::versions::too_old_warning;
 use holdfast_policies::clocks::Agreement;
@@ -29,8 +29,9 @@ impl Round<'_> {
         options: SnapshotOptions,
     ) -> Result<Stored, RoundError> {
         let options = SnapshotOptions { linearizable: taken.reached, ..options };
-        let mut alarms =
-            Vec::from_iter(taken.alarm.map(|text| Alarm::new(AlarmId::CorruptCluster, text)));
+        let corrupt = taken.alarms.iter().map(|text| Alarm::new(AlarmId::CorruptCluster, text));
+        let mut alarms = Vec::from_iter(corrupt);
+        let agreement = self.agreement().await?;
         let outcome = self.timed("write", self.write(vault, taken, &options, &mut alarms)).await?;
         let (mut entry, mut summary) = committed_entry(vault, &taken.choice, outcome)?;
         let (mut hash_equal, mut verdicts) = (None, Vec::new());
@@ -38,7 +39,7 @@ impl Round<'_> {
             (summary.as_ref().map(|one| one.number), summary.as_ref().map(lost_objects));
         if let Some(summary) = &summary {
             hash_equal = raise_alarms(&taken.client, taken, summary, &mut alarms).await;
-            verdicts = self.decide_contested(vault, taken, summary).await;
+            verdicts = self.decide_contested(vault, (taken, &agreement.voters), summary).await;
         }
         for ((main, sub), verdict) in &verdicts {
             let text = format!("record {main}.{sub} is contested: {}", verdict.text);
@@ -52,6 +53,7 @@ impl Round<'_> {
                 true,
             );
         } else if has(Side::Streamed) {
+            self.check_majority(vault, taken).await?;
             // Within a lineage a record never changes.
             let new_lineage = Some("most members have another version of a record".to_owned());
             let options = SnapshotOptions { new_lineage, ..options };
@@ -68,9 +70,9 @@ impl Round<'_> {
         }
         let v2_keys =
             v2::find(&self.config.etcd, &taken.client, &taken.choice.status.version).await;
+        alarms.extend(self.member_alarms());
+        alarms.extend(self.agreement().await?.alarm());
         let state = &mut self.context.shared.lock().state;
-        let damaged = state.failed_members.iter().filter_map(FailedMember::alarm);
-        alarms.extend(damaged.map(|text| Alarm::new(AlarmId::DamagedMember, text)));
         if taken.linearizable && vault.relief_of().is_none() {
             state.follow(mark(vault, &taken.choice.status));
             state.unrelated = None;
@@ -102,6 +104,7 @@ impl Round<'_> {
         options: &SnapshotOptions,
         alarms: &mut Vec<Alarm>,
     ) -> Result<Outcome, RoundError> {
+        self.check_hidden_loss(vault, taken).await?;
         let before = vault.head().lineage.clone();
         let doubts = self.check_doubts(vault, taken, alarms).await?;
         let differs = doubts.as_ref().and_then(|found| found.evidence.difference.clone());
@@ -120,7 +123,7 @@ impl Round<'_> {
             Outcome::Unrelated { reason } => (0, reason),
             outcome => return Ok(outcome),
         };
-        self.check_majority(taken).await?;
+        self.check_majority(vault, taken).await?;
         if !self.takes_over {
             let found = match doubts {
                 Some(found) => found,
@@ -139,6 +142,7 @@ impl Round<'_> {
             );
             return Ok(Outcome::Late { reason });
         }
+        self.check_silent_voters(vault, taken).await?;
         let is_confirmed = self.succeed(vault, &taken.choice.status, &reason).await?;
         vault.refresh().await?;
         if vault.head().lineage != before {
@@ -159,23 +163,11 @@ impl Round<'_> {
         Ok(vault.snapshot(taken.content.source(), &options).await?)
     }
 
-    /// Fails if the other history is only that of one corrupt member.
-    async fn check_majority(&self, taken: &MemberSnapshot) -> Result<(), RoundError> {
-        let Some(asked) = taken.content.asked_hash() else { return Ok(()) };
-        let others = hash::other_hashes(&taken.client, &taken.choice, &asked).await;
-        if !others.is_outvoted() {
-            return Ok(());
-        }
-        self.member_failed(&taken.choice, "most members have another HashKV", true);
-        let (endpoint, others) = (taken.choice.endpoint.clone(), others.texts.join("; "));
-        Err(RoundError::Outvoted { endpoint, others })
-    }
-
     /// Asks the other members about the contested records.
     async fn decide_contested(
         &self,
         vault: &Vault,
-        taken: &MemberSnapshot,
+        (taken, voters): (&MemberSnapshot, &Voters),
         summary: &Summary,
     ) -> Verdicts {
         if !summary.entry.contested {
@@ -185,12 +177,17 @@ impl Round<'_> {
             tracing::warn!(%error, "Cannot compare the versions of the contested records.");
             Vec::new()
         });
+        let reached = Vec::from_iter(voters.reached.iter().map(|voter| voter.member.clone()));
+        // Without a quorum, only the configured endpoints are known.
+        let members = match reached.is_empty() {
+            true => (taken.client.members(), 0),
+            false => (&reached[..], voters.failures.len()),
+        };
         let mut verdicts = Vec::new();
         for versions in stored {
             let Some(record) = taken.content.record(versions.revision) else { continue };
             let (source, newest) = (&taken.choice, taken.revision());
-            let verdict =
-                contested::ask_members(&taken.client, source, &record, &versions, newest).await;
+            let verdict = contested::ask_voters(members, source, &record, &versions, newest).await;
             self.metrics.contested(verdict.side.label());
             verdicts.push((versions.revision, verdict));
         }

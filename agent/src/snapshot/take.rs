@@ -38,8 +38,8 @@ pub struct MemberSnapshot {
     pub(super) linearizable: bool,
     /// Whether it contains everything that was committed when the quorum was read.
     pub(super) reached: bool,
-    /// An alarm that concerns the whole cluster.
-    pub(super) alarm: Option<&'static str>,
+    /// For etcd's CORRUPT alarms.
+    pub(super) alarms: Vec<String>,
 
     stream_bytes: u64,
     revision: i64,
@@ -151,7 +151,7 @@ impl MemberSnapshot {
         MemberSnapshot {
             reached: survey.is_reached(&choice, revision, raft_index),
             linearizable: survey.quorum_revision.is_some(),
-            alarm: survey.alarm(),
+            alarms: survey.alarms(),
 
             client,
             content,
@@ -192,6 +192,7 @@ impl Round<'_> {
         loop {
             let error = match take(target.clone()).await {
                 Ok(taken) => {
+                    self.confirm(&taken.choice, taken.content.asked_hash()).await?;
                     self.remember_failures(&[], Some(taken.choice.status.member_id));
                     // The snapshot is kept, because it may be the last one.
                     if let Content::Whole(spooled) = &taken.content
@@ -243,9 +244,13 @@ impl Round<'_> {
 
     /// Asks all members for their status and chooses one.
     pub(super) async fn choose(&self) -> Result<Target, RoundError> {
-        let client = survey::connect(&self.config.etcd)?;
+        let client = self.connect().await?;
         let mut survey = self.timed("member", survey::survey(&client)).await;
-        survey.failed.clone_from(&self.state.failed_members);
+        if survey.quorum_revision.is_some() {
+            // The quorum may have come back since the round began.
+            self.agreement.borrow_mut().take_if(|known| known.voters.ids.is_empty());
+        }
+        survey.failed.clone_from(&self.context.shared.lock().state.failed_members);
         let choice = member::choose(&survey)?;
         log_choice(&survey, &choice);
         Ok(Target { client, survey, choice })

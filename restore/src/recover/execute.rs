@@ -174,7 +174,7 @@ impl Run<'_> {
                     self.compare_data(&members).await?;
                 }
                 let survey = &self.recovery.survey;
-                self.steps.outcome.pending.extend(survey.alarm(survey.local_url()).await);
+                self.steps.outcome.pending.extend(survey.alarm(survey.local_url(), None).await);
                 Ok(true)
             }
             Err(error) if may_wait => {

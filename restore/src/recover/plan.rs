@@ -121,7 +121,7 @@ impl Survey {
             decision.endpoints.first().cloned().or_else(|| stays.then(|| self.local_url()));
         // Earlier files may have the quota that ends an alarm.
         if let Some(url) = member.filter(|_| !stays || self.node.prepared.files_at_ms.is_none())
-            && let Some(alarm) = self.alarm(url).await
+            && let Some(alarm) = self.alarm(url, Some(&decision)).await
         {
             return Err(RecoverError::Unfit(alarm));
         }
@@ -210,13 +210,22 @@ impl Survey {
     }
 
     /// A cluster with an alarm answers reads, and refuses every write. A restart does not help.
-    pub(super) async fn alarm(&self, url: String) -> Option<String> {
+    /// A `planned` join ends the CORRUPT alarm of a member that does not stay.
+    pub(super) async fn alarm(&self, url: String, planned: Option<&Decision>) -> Option<String> {
         let config = connection(&self.login, &url);
         let errors = Client::lazy(config).ok()?.members()[0].status().await.ok()?.errors;
-        let alarm = errors.iter().find(|it| it.contains("alarm:"))?.trim();
+        let join = planned.filter(|decision| decision.way == Way::Join);
+        let is_replaced =
+            |id: u64| join.is_some_and(|join| join.members.iter().all(|member| member.id != id));
+        let will_end = |error: &str| {
+            let id = error.trim_matches(|letter: char| !letter.is_ascii_digit()).parse::<u64>();
+            error.contains("CORRUPT") && id.is_ok_and(|id| id != 0 && is_replaced(id))
+        };
+        let alarm =
+            errors.iter().find(|error| error.contains("alarm:") && !will_end(error))?.trim();
         Some(format!(
             "etcd refuses writes ({alarm}). For NOSPACE, follow docs/runbooks/nospace.md; for \
-             CORRUPT, remove that member, run `holdfast ctl alarm disarm`, and recover its node"
+             CORRUPT, docs/runbooks/diverged-member.md"
         ))
     }
 

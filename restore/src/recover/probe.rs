@@ -71,7 +71,7 @@ impl Prober<'_> {
         loop {
             let mut new = Vec::<Other>::new();
             for member in next.drain(..).filter(|it| !shares_url(&it.peer_urls, &own.peer_urls)) {
-                let Some(url) = url_of(&member) else { continue };
+                let Some(url) = client_urls(&member).into_iter().next() else { continue };
                 let name =
                     if member.name.is_empty() { format!("{:x}", member.id) } else { member.name };
                 let is_wanted = join.contains(&name) || join.contains(&url);
@@ -202,13 +202,17 @@ fn read_at(revision: i64) -> RangeRequest {
     RangeRequest { revision, serializable: true, ..RangeRequest::default() }
 }
 
-/// The URL at which other machines ask a member.
-fn url_of(member: &Member) -> Option<String> {
+/// The URLs at which other machines ask a member.
+pub fn client_urls(member: &Member) -> Vec<String> {
     let is_loopback = |url: &String| {
         let host = host_and_port(url).map(|it| it.0).unwrap_or_default();
         host == "localhost" || host.parse().is_ok_and(|it: std::net::IpAddr| it.is_loopback())
     };
     let is_here = member.peer_urls.iter().all(is_loopback);
-    let mut urls = member.client_urls.iter().filter(|url| is_here || !is_loopback(url));
-    urls.next().cloned().or_else(|| default_client_urls(&member.peer_urls).pop())
+    let mut urls = member.client_urls.clone();
+    urls.retain(|url| is_here || !is_loopback(url));
+    if urls.is_empty() {
+        urls.extend(default_client_urls(&member.peer_urls).pop());
+    }
+    urls
 }
