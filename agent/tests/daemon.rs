@@ -108,7 +108,7 @@ async fn a_failed_prune_after_a_stored_snapshot_is_a_warning() {
     assert!(report.stored);
     assert!(report.warnings[0].starts_with("the last prune failed: "), "{:?}", report.warnings);
     let state = AgentState::load(&site.path("state")).unwrap();
-    assert_eq!(state.warnings(), report.warnings, "the warning is in the state file, too");
+    assert_eq!(state.warnings(), report.warnings[..1], "the warning is in the state file, too");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -81,14 +81,14 @@ pub(crate) fn majority(ballots: &[Ballot], voters: usize) -> Vec<Ballot> {
     groups.find(|group| group.len() * 2 > voters && !has_difference(group)).unwrap_or_default()
 }
 
-/// The members that differ from the fewest others, and of those the ones that are behind none.
+/// The members that differ from the fewest others, without those that are behind one of them.
 pub(crate) fn preferred(ballots: &[Ballot]) -> Vec<u64> {
-    let doubt = |one: &Ballot| {
-        let differing = ballots.iter().filter(|other| one.differs(other)).count();
-        (differing, ballots.iter().any(|other| one.is_behind(other)))
-    };
-    let least = ballots.iter().map(doubt).min();
-    ballots.iter().filter(|one| Some(doubt(one)) == least).map(|one| one.id).collect()
+    let differing = |one: &Ballot| ballots.iter().filter(|other| one.differs(other)).count();
+    let fewest = ballots.iter().map(differing).min();
+    let best = Vec::from_iter(ballots.iter().filter(|one| Some(differing(one)) == fewest));
+    let is_behind = |one: &Ballot| best.iter().any(|other| one.is_behind(other));
+    let least = best.iter().map(|one| is_behind(one)).min();
+    best.iter().filter(|one| Some(is_behind(one)) == least).map(|one| one.id).collect()
 }
 
 #[cfg(test)]
@@ -165,6 +165,8 @@ mod tests {
     #[test]
     fn a_tie_prefers_more_revisions_and_other_compactions_prove_nothing() {
         assert_eq!(preferred(&ballots(&[(-1, 0, 0), (0, 0, 0)], 0)), [1]);
+        let outrun = [(0, 0, 0), (2, 0, 1), (0, 0, 0), (0, 0, 1)];
+        assert_eq!(preferred(&ballots(&outrun, 2)), [0, 2, 3], "a minority does not break a tie");
         let hash = |compact_revision, hash| HashKv { revision: 9, compact_revision, hash };
         assert_eq!(are_equal(hash(3, 1), hash(4, 2)), None);
     }
