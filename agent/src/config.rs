@@ -7,6 +7,7 @@
 //! - The file holds no secrets: passwords and keys are read from files of their own.
 //! - `fields.rs` lists every field, for the messages and for the manual.
 
+mod care;
 mod check;
 mod compat;
 mod control_plane;
@@ -28,6 +29,8 @@ mod size;
 mod timings;
 mod values;
 
+#[doc(hidden)]
+pub use care::{CareConfig, RUN_DATA_DIR};
 pub use control_plane::ControlPlaneConfig;
 pub use hooks::{Command, Format, HooksConfig, Receiver};
 pub use object_lock::ObjectLockConfig;
@@ -51,7 +54,7 @@ use holdfast_vault::access::Inherited;
 use holdfast_vault::log::LONGEST_UNPACKED_WINDOW;
 use holdfast_vault::prune::AgentPolicy;
 use sections::defaults;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use std::fs::File;
 use std::io::{self, Read};
 use std::net::SocketAddr;
@@ -180,11 +183,24 @@ impl Config {
     /// # Errors
     /// See [`ConfigError`].
     pub fn load(path: &Path) -> Result<Config, ConfigError> {
+        Ok(Config::load_with_care(path)?.0)
+    }
+
+    fn load_with_care(path: &Path) -> Result<(Config, Option<CareConfig>), ConfigError> {
         let read = |error| ConfigError::Read { path: path.to_owned(), error };
         let mut bytes = Vec::new();
         let file = File::open(path).map_err(read)?;
         file.take(LONGEST_BYTES + 1).read_to_end(&mut bytes).map_err(read)?;
-        Config::parse(bytes, path)
+        let (config, care) = Config::parse_with_care(&bytes, path)?;
+        if care.is_some() && !path.is_file() {
+            let reason = "this section needs a regular file, not a pipe".to_owned();
+            return Err(ConfigError::Contradiction {
+                path: path.to_owned(),
+                field: "care",
+                reason,
+            });
+        }
+        Ok((config, care))
     }
 
     /// Reads the content of the file `path`.
@@ -192,14 +208,23 @@ impl Config {
     /// # Errors
     /// See [`ConfigError`].
     pub fn parse(content: impl AsRef<[u8]>, path: &Path) -> Result<Config, ConfigError> {
-        let document = read_document(content.as_ref()).and_then(Document::alone);
+        Ok(Config::parse_with_care(content.as_ref(), path)?.0)
+    }
+
+    fn parse_with_care(
+        content: &[u8],
+        path: &Path,
+    ) -> Result<(Config, Option<CareConfig>), ConfigError> {
+        let document = read_document(content).and_then(Document::alone);
         let document = document.map_err(|error| ConfigError::Syntax {
             path: path.to_owned(),
             line: error.line().unwrap_or_default(),
             column: error.column().unwrap_or_default(),
             reason: error.to_string(),
         })?;
-        let mut config = Config::deserialize(document.deserializer())
+        let (mut config, care) = document
+            .deserializer()
+            .deserialize_map(care::WithCare)
             .map_err(|error| wrong_field(&document, path, &error))?;
         config.check().map_err(|(field, reason)| {
             let path = path.to_owned();
@@ -213,7 +238,7 @@ impl Config {
         config.inherits_window = lacks("revisionLog", "window");
         path.clone_into(&mut config.path);
         config.resolve(path.parent().unwrap_or_else(|| Path::new("")));
-        Ok(config)
+        Ok((config, care))
     }
 
     /// Whether it comes from a file. One that is made of flags is for a single backup, and leaves

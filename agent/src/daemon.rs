@@ -2,12 +2,14 @@
 //! loop carries that out. The revision log and the replicas run beside the jobs.
 
 mod background;
+mod care;
 pub mod checks;
 pub mod cycle;
 pub mod drill;
 pub mod jobs;
 mod main_loop;
 pub mod preflight;
+mod reclaim;
 pub mod reload;
 pub mod run;
 pub mod socket;

@@ -14,11 +14,15 @@
 //! | [`log`] | follows every revision |
 //! | `stores` | keeps the replicas and the node's files, and watches what each store can restore |
 //! | [`snapshot`] | one round, from its plan to a verified snapshot |
+//! | `care` | examines the running etcd, and reclaims its space |
 //! | [`daemon`] | decides what runs when, and runs it |
 //!
 //! The agent never harms etcd: it changes no key, takes one stream at a time, drains it fast, and
-//! takes none while the store cannot be reached.
+//! takes none while the store cannot be reached. It compacts and defragments only if `care:` says
+//! so.
 
+#[doc(hidden)]
+pub mod care;
 pub mod config;
 pub mod context;
 pub mod daemon;

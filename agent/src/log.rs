@@ -30,6 +30,7 @@ use crate::etcd::survey::ConnectError;
 use crate::report::outage::Outage;
 use crate::stop::Shutdown;
 use crate::vaults::KeyFileDigest;
+use election::Grant;
 use holdfast_api::client::ClientError;
 use holdfast_vault::access::Access;
 use holdfast_vault::chain::ChainError;
@@ -238,6 +239,37 @@ impl Log<'_> {
         renewed.map(|vault| open.vault = vault).is_some()
     }
 
+    /// `true`: the vault has a snapshot.
+    async fn refresh(&self, open: &mut OpenVault) -> Result<bool, ChainError> {
+        self.renew_keys(open).await;
+        open.vault.refresh().await.map(|()| !open.vault.chain().catalogue().is_empty())
+    }
+
+    /// Asks for the lease. During NOSPACE the last writer goes on without it, and another agent
+    /// only after it has seen the log stand still.
+    #[holdfast_vault::boxed(?Send)]
+    async fn is_elected(
+        &self,
+        lease: &election::Lease,
+        vault: &mut Vault,
+    ) -> Result<bool, LogError> {
+        let (answer, epoch) = (lease.request().await?, vault.head().epoch);
+        if answer != Grant::NoSpace || !rival::is_possible(vault, &self.context.shared.lock().state)
+        {
+            return Ok(answer != Grant::Taken);
+        }
+        if rival::evidence(&self.context.config, vault).await?.is_none() {
+            self.silent_epoch.set(epoch);
+            return Ok(vault.head().epoch == epoch);
+        }
+        // The term refuses this cluster if that writer is in another one.
+        let is_sibling = rival::log_follows(&self.context.config, vault, &lease.client).await?;
+        if is_sibling {
+            self.renewals.borrow_mut().confirm();
+        }
+        Ok(!is_sibling)
+    }
+
     /// Waits until there is a snapshot to continue, and no other agent does it.
     async fn campaign(
         &self,
@@ -246,11 +278,7 @@ impl Log<'_> {
         outage: &mut Outage<'_>,
     ) -> Result<election::Lease, LogError> {
         let mut commits = self.link.head.subscribe();
-        let mut refresh = async || {
-            self.renew_keys(open).await;
-            open.vault.refresh().await.map(|()| !open.vault.chain().catalogue().is_empty())
-        };
-        while !refresh().await? {
+        while !self.refresh(open).await? {
             let _ = tokio::time::timeout(self.context.config.timings.chain_poll, commits.changed())
                 .await;
         }
@@ -261,7 +289,12 @@ impl Log<'_> {
         loop {
             // Only an agent that reaches the store asks for the lease.
             match lease.remaining().await? {
-                None if refresh().await? && lease.acquire().await? => return Ok(lease),
+                None if self.refresh(open).await?
+                    && self.is_elected(&lease, &mut open.vault).await? =>
+                {
+                    lease.keep();
+                    return Ok(lease);
+                }
                 None => {}
                 Some(remaining) => self.renewals.borrow_mut().saw(remaining),
             }
@@ -270,7 +303,7 @@ impl Log<'_> {
             // A takeover then has few commits to read.
             if commits.has_changed().unwrap_or(false) {
                 commits.mark_unchanged();
-                refresh().await?;
+                self.refresh(open).await?;
             }
             tokio::time::sleep(election::ASK_EVERY).await;
         }

@@ -1,6 +1,7 @@
 //! What the agent knows about itself, and how operators learn it.
 
 pub mod alarm;
+pub(crate) mod care;
 pub mod health;
 pub mod hooks;
 pub mod http;

@@ -8,6 +8,7 @@ use crate::context::{Context, describe};
 use crate::process::{RESTART_PAUSE, child};
 use crate::state::{LastRecovery, Record, Server};
 use crate::status::Phase;
+use holdfast_agent::config::RUN_DATA_DIR;
 use holdfast_agent::report::hooks;
 use holdfast_agent::report::state::{AgentState, STATE_FILE, StateError};
 use holdfast_vault::Vault;
@@ -76,6 +77,7 @@ async fn run_agent(
     let _state = context.agent_state.lock().await;
     let mut command = Command::from(child()?);
     command.arg("agent").arg("--config").arg(&context.settings.agent.path);
+    command.env(RUN_DATA_DIR, &context.settings.server.data_dir);
     let agent = running.insert(command.env_remove("NOTIFY_SOCKET").spawn()?);
     if let Some(id) = agent.id() {
         // If memory runs out, the kernel should choose the agent. A sandbox may refuse.

@@ -16,7 +16,7 @@ type Labels = Vec<(&'static str, String)>;
 type Figure = fn(&Line) -> Option<i64>;
 
 /// The name, the help and the value of each gauge of a cluster.
-const GAUGES: [(&str, &str, Figure); 8] = [
+const GAUGES: [(&str, &str, Figure); 9] = [
     ("readable", "Whether the cluster's vault was read recently", |line| {
         Some(line.findings.is_some().into())
     }),
@@ -25,6 +25,9 @@ const GAUGES: [(&str, &str, Figure); 8] = [
     }),
     ("problems", "The problems that leave the cluster unprotected", |line| {
         line.findings.as_ref().and(line.verdict.problems.len().try_into().ok())
+    }),
+    ("care_findings", "The things in etcd that need care", |line| {
+        line.care()?.needs().count().try_into().ok()
     }),
     ("checked_timestamp_seconds", "When the verdict was made", |line| {
         Some(line.checked_ms? / 1000)

@@ -6,6 +6,7 @@ use axum::response::{Html, IntoResponse, Response};
 use holdfast_fleet::{Line, State};
 use holdfast_restore::readiness::verdict_name;
 use holdfast_restore::text;
+use holdfast_vault::care::{Finding, Report};
 
 use crate::Level;
 
@@ -31,6 +32,7 @@ pub(crate) struct Frame {
     pub(crate) title: String,
     pub(crate) tabs: Vec<Link>,
     pub(crate) heading: Option<Heading>,
+    pub(crate) care: Vec<String>,
     pub(crate) shows_names: bool,
     pub(crate) time: String,
     pub(crate) content: String,
@@ -58,6 +60,15 @@ pub(crate) struct Badge {
     class: &'static str,
     verdict: &'static str,
     label: String,
+}
+
+/// A finding's text may name a prefix, so the lower level shows only its kind.
+pub(crate) fn care_texts(report: &Report, level: Level) -> Vec<String> {
+    let text = |found: &Finding| match level {
+        Level::Browse => format!("etcd needs care: {found}"),
+        Level::Status => format!("etcd needs care: {}", found.kind),
+    };
+    report.needs().map(text).collect()
 }
 
 impl Page {

@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use crate::cluster::{self, FILE, Request};
-use crate::page::{Badge, Frame, Heading, Link, Page};
+use crate::page::{self, Badge, Frame, Heading, Link, Page};
 use crate::query::Query;
 use crate::views::{VIEWS, View, clusters};
 use crate::{Backups, Console, metrics, now_ms};
@@ -26,6 +26,7 @@ const STYLE: &str = concat!(
     include_str!("../assets/console.css"),
     include_str!("../assets/browse.css"),
     include_str!("../assets/drills.css"),
+    include_str!("../assets/space.css"),
 );
 
 type Shared = State<Arc<Console>>;
@@ -95,6 +96,8 @@ async fn one_cluster(
     let Some(view) = views().find(|view| view.name == name) else { return not_found(&console) };
     let mut frame = Frame::new(&format!("{} of {}", view.title, heading.name), level, now_ms);
     frame.heading = Some(heading);
+    let care = found.as_ref().and_then(|(line, _)| line.care()).unwrap_or_default();
+    frame.care = page::care_texts(&care, level);
     frame.tabs.retain(|_| is_vault);
     frame.tabs.extend(views().map(|view| Link {
         text: view.title.to_owned(),

@@ -5,6 +5,7 @@ pub(crate) mod browse;
 pub(crate) mod clusters;
 pub(crate) mod deletions;
 pub(crate) mod drills;
+mod space;
 mod timeline;
 
 use futures::future::LocalBoxFuture;
@@ -27,7 +28,7 @@ pub(crate) struct View {
 }
 
 /// In the order of the tabs.
-pub(crate) static VIEWS: [View; 4] = [
+pub(crate) static VIEWS: [View; 5] = [
     View {
         name: "timeline",
         title: "Timeline",
@@ -55,5 +56,12 @@ pub(crate) static VIEWS: [View; 4] = [
         level: Level::Browse,
         is_for_files: true,
         show: |request| Box::pin(browse::show(request)),
+    },
+    View {
+        name: "space",
+        title: "Space",
+        level: Level::Browse,
+        is_for_files: true,
+        show: |request| Box::pin(space::show(request)),
     },
 ];

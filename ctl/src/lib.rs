@@ -17,6 +17,8 @@ mod keys;
 mod offline;
 mod online;
 mod print;
+#[doc(hidden)]
+pub mod rolling;
 
 pub use console::Console;
 

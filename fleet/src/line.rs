@@ -11,6 +11,7 @@ use holdfast_policies::health::{Check, Observation, Outcome, Verdict};
 use holdfast_restore::drill::{DayResult, DrillResult, PastDrill};
 use holdfast_restore::readiness::{Findings, Holdings, StorePoint};
 use holdfast_restore::text;
+use holdfast_vault::care;
 use holdfast_vault::format::ClusterId;
 use holdfast_vault::restorable::RecoveryPoint;
 
@@ -134,7 +135,7 @@ impl Line {
         match self.state {
             State::NotRecoverable => "Not recoverable",
             State::Problem | State::Warning => {
-                self.causes().next().map_or("", |first| title(first.check))
+                self.verdict.failures().next().map_or("etcd needs care", |first| title(first.check))
             }
             State::Unreadable => "Unknown",
             State::Reading => "Reading",
@@ -150,13 +151,24 @@ impl Line {
         self.verdict.failures().chain(self.verdict.notes.iter().filter(is_cause))
     }
 
-    /// The first of those, or why there is no verdict.
+    /// What an agent has found in the running etcd.
+    #[doc(hidden)]
+    pub fn care(&self) -> Option<care::Report> {
+        self.findings.as_ref()?.care(self.checked_ms?)
+    }
+
+    /// The first cause, or why there is no verdict; and the first thing in etcd that needs care.
     pub fn cause(&self) -> String {
         let mut causes = self.causes();
         let cause = match (causes.next(), causes.count()) {
             (None, _) => self.error.clone(),
             (Some(first), 0) => first.to_string(),
             (Some(first), more) => format!("{first} (and {more} more)"),
+        };
+        let cause = match self.care().unwrap_or_default().needs().next() {
+            Some(first) if cause.is_empty() => format!("etcd needs care: {first}"),
+            Some(first) => format!("{cause}; etcd needs care: {first}"),
+            None => cause,
         };
         match self.copies.iter().filter(|copy| !copy.is_replica).count() {
             vaults @ 2.. if !cause.is_empty() => {
@@ -214,9 +226,10 @@ fn judge((vault, reading): &RecentCopy<'_>, replicas: &[RecentCopy<'_>]) -> Line
         holdings: own.clone().and_then(|own| holdings_as_of(own, reading.checked_ms)),
     }));
     let verdict = findings.verdict(reading.checked_ms, reading.max_age);
+    let is_urgent = findings.care(reading.checked_ms).is_some_and(|care| care.is_urgent());
     Line {
         address: address.to_owned(),
-        state: State::of(&verdict),
+        state: State::of(&verdict).min(if is_urgent { State::Warning } else { State::Protected }),
         notes: findings.notes(&verdict),
         verdict,
         findings: Some(reading.findings.clone()),

@@ -13,7 +13,7 @@ use holdfast_vault::log::Place;
 use holdfast_vault::proto::Status;
 use holdfast_vault::restorable::RecoveryPoint;
 use holdfast_vault::store::PAGE_OBJECTS;
-use holdfast_vault::{Store, Vault, status};
+use holdfast_vault::{Store, Vault, care, status};
 
 /// A check, and the refreshes after it.
 #[derive(Debug, Clone)]
@@ -79,7 +79,8 @@ impl Reading {
         let next = Reading { refreshed_ms: now_ms, ..next? };
         let problems = |status: &Status| {
             let ids = status.problems.iter().map(|problem| problem.id.clone());
-            (Vec::from_iter(ids), status.has_stopped, status.log_overdue_ms)
+            let care = care::Report::of(status).map(|report| report.ids());
+            (Vec::from_iter(ids), care, status.has_stopped, status.log_overdue_ms)
         };
         let is_same = has_same_head
             && status.ok().as_ref().map(problems) == self.findings.status.as_ref().map(problems)

@@ -31,9 +31,9 @@ pub use database::sample::Sampled;
 pub use database::{export, rebuild};
 pub use member::{check, plan, restore, swap};
 pub use node::{control_plane, server, start};
-#[doc(hidden)]
-pub use read::candidates;
 pub use read::{browse, fetch, past, point, select, state};
+#[doc(hidden)]
+pub use read::{candidates, usage};
 pub use support::origin::Origin;
 pub use support::{note, spool, text};
 #[doc(hidden)]

@@ -10,3 +10,4 @@ pub mod past;
 pub mod point;
 pub mod select;
 pub mod state;
+pub mod usage;

@@ -45,6 +45,8 @@ pub mod survey;
 mod survivor;
 pub mod undo;
 
+#[doc(hidden)]
+pub use addresses::is_local_url;
 pub use earlier::stored_node;
 #[doc(hidden)]
 pub use probe::client_urls;

@@ -93,7 +93,8 @@ fn print_table(lines: &[Line], now_ms: i64) {
         if std::io::stdout().is_terminal() && !cause.is_empty() {
             causes.push(format!("- {name}: {cause}").replace(char::is_control, " "));
             let title = if line.state == State::Unreadable { "Not read" } else { line.title() };
-            title.clone_into(cause);
+            let needs_care = line.state == State::Protected;
+            (if needs_care { "etcd needs care" } else { title }).clone_into(cause);
         }
         table.add_row(row);
     }
@@ -127,6 +128,7 @@ fn as_json(line: &Line) -> Value {
         "recoverable": was_read.then(|| line.verdict.recoverable != Outcome::Failed),
         "error": (!was_read).then_some(&line.error),
         "problems": problems_as_json(&line.verdict),
+        "care": line.care().as_ref().map(super::care::as_json),
         "notes": line.notes,
         "checked_ms": line.checked_ms,
         "at_risk_seconds": line.at_risk_ms.map(|ms| ms / 1000),

@@ -6,9 +6,10 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 
 /// The commands by task.
-pub(super) const GROUPS: [(&str, &[&str]); 6] = [
+pub(super) const GROUPS: [(&str, &[&str]); 7] = [
     ("Back up", &["backup", "setup", "agent", "config"]),
     ("Check the backups", &["status", "snapshots", "drill", "drills", "fleet", "console"]),
+    ("Care for etcd", &["doctor", "top", "reclaim"]),
     ("Read a backup", &["get", "ls", "diff", "log", "deleted", "kube", "files"]),
     ("Restore", &["revert", "recover", "salvage", "restore", "grow", "join", "undo"]),
     ("Maintain", &["vault", "store", "generate"]),

@@ -11,11 +11,13 @@ pub(crate) mod access;
 mod agent;
 mod backup;
 mod browse;
+mod care;
 mod config;
 mod console;
 mod creation;
 mod deleted;
 mod diff;
+mod doctor;
 #[cfg(test)]
 mod documents;
 mod drill;
@@ -38,6 +40,7 @@ mod member;
 mod newer;
 mod point;
 mod progress;
+mod reclaim;
 mod recover;
 mod reference;
 mod replicas;
@@ -54,6 +57,7 @@ mod store;
 mod table;
 mod target;
 pub(crate) mod tools;
+mod top;
 mod vault;
 
 use anyhow::Context;
@@ -93,6 +97,12 @@ pub(crate) enum Command {
     Fleet(fleet::FleetArguments),
     /// Serve read-only web pages and metrics for those clusters
     Console(Box<console::ConsoleArguments>),
+    /// Find what needs care in the running etcd, and change nothing
+    Doctor(Box<doctor::DoctorArguments>),
+    /// Show what fills etcd and what is written most, from a backup
+    Top(top::TopArguments),
+    /// Compact and defragment etcd safely, and end the alarm NOSPACE
+    Reclaim(Box<reclaim::ReclaimArguments>),
     /// Print the value of a key, without a restore
     Get(get::GetArguments),
     /// List the keys in a backup
@@ -169,6 +179,9 @@ pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Status(arguments) => status::run(&arguments),
         Command::Fleet(arguments) => fleet::run(&arguments),
         Command::Console(arguments) => console::run(&arguments),
+        Command::Doctor(arguments) => doctor::run(&arguments),
+        Command::Top(arguments) => top::run(&arguments),
+        Command::Reclaim(arguments) => reclaim::run(&arguments),
         Command::Get(arguments) => get::run(&arguments),
         Command::Ls(arguments) => ls::run(&arguments),
         Command::Deleted(arguments) => deleted::run(&arguments),

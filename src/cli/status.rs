@@ -5,13 +5,14 @@ mod policy;
 use super::access::VaultArguments;
 use super::progress::Progress;
 use super::store::Output;
-use super::{intervals, now_ms, replicas, runtime, terminal};
+use super::{care, intervals, now_ms, replicas, runtime, terminal};
 use clap::Args;
 use futures::future::join_all;
 use holdfast_policies::clocks::RESTORE_FUTURE_MS;
 use holdfast_restore::control_plane::coverage::Coverage;
 use holdfast_restore::readiness::{Findings, Holdings, StorePoint, verdict_name};
 use holdfast_restore::{evidence, text};
+use holdfast_vault::care::{Report, Severity};
 use holdfast_vault::locks::WeakestLock;
 use holdfast_vault::nodes::Nodes;
 use holdfast_vault::{Vault, agents};
@@ -34,7 +35,8 @@ const ROUND_ADVICE: &str = "An alarm ends with the next backup that does not fin
 /// Arguments of `holdfast status`.
 #[derive(Args)]
 #[command(
-    after_help = "Exit code 0: a recovery would work and nothing needs attention. 1: otherwise."
+    after_help = "Exit code 0: a recovery would work, the backups need no attention, and etcd \
+    needs no urgent care. 1: otherwise."
 )]
 pub(crate) struct StatusArguments {
     #[command(flatten)]
@@ -102,8 +104,12 @@ pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
             }
             Output::Table => print!("{}", screen(&vault, &findings, &nodes, &verdict, now)),
         }
-        Ok(if verdict.outcome() == Outcome::Failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+        Ok(if is_ok(&findings, &verdict, now) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     })
+}
+
+fn is_ok(findings: &Findings, verdict: &Verdict, now: i64) -> bool {
+    verdict.outcome() != Outcome::Failed && !findings.care(now).is_some_and(|care| care.is_urgent())
 }
 
 fn lock_margins_ms(vault: &VaultConfig) -> BTreeMap<String, i64> {
@@ -120,7 +126,8 @@ fn as_json(vault: &Vault, findings: &Findings, verdict: &Verdict, now: i64) -> V
         "notes": findings.notes(verdict),
         "broken_snapshots": verdict.broken,
         "recoverable": verdict.recoverable != Outcome::Failed,
-        "ok": verdict.outcome() != Outcome::Failed,
+        "ok": is_ok(findings, verdict, now),
+        "care": findings.care(now).as_ref().map(care::as_json),
         "problems": problems_as_json(verdict),
         "last_backup": findings.newest.as_ref().map(|newest| json!({
             "snapshot": newest.number,
@@ -215,7 +222,8 @@ fn screen(
 ) -> String {
     let mut out = Screen::default();
     let at = |ms: i64| format!("{} ({} ago)", text::time(ms), text::span(now - ms));
-    summary(&mut out, findings, verdict, &text::span(findings.age_ms(now)));
+    let care = findings.care(now);
+    summary(&mut out, findings, verdict, now);
     out.text.push('\n');
     out.field(
         "Last backup",
@@ -240,12 +248,15 @@ fn screen(
     out.fields("Policy", &policy::lines(vault, nodes));
     out.field("Next backup", &next_backup(findings, now));
     out.field("Proven restore", &proven(findings, at));
-    let alarms = match verdict.failures().filter(|found| found.check > Check::Stores).count() {
+    let urgent = care.iter().flat_map(Report::needs).filter(|one| one.severity == Severity::Urgent);
+    let alarms = verdict.failures().filter(|found| found.check > Check::Stores);
+    let alarms = match alarms.count() + urgent.count() {
         0 if findings.status.is_none() => "unknown".to_owned(),
         0 => "none".to_owned(),
         count => format!("{count}, see above"),
     };
     out.field("Alarms", &alarms);
+    out.field("Care of etcd", &care_line(care.as_ref(), now));
     let (count, space) = (findings.snapshots, text::bytes(findings.space_bytes));
     let log = own.map(|own| own.log_bytes).filter(|bytes| *bytes > 0);
     let log =
@@ -271,6 +282,16 @@ fn screen(
     terminal::fit(std::io::stdout(), out.text)
 }
 
+fn care_line(report: Option<&Report>, now: i64) -> String {
+    let Some(report) = report else { return "not known; run `holdfast doctor`".to_owned() };
+    let needs = report.needs().count();
+    let (found, age) = (text::count(needs, "finding"), text::span(now - report.time_ms));
+    match report.findings.len() - needs {
+        0 => format!("{found}, {age} ago"),
+        unknown => format!("{found}, {age} ago; {unknown} not known, see `holdfast doctor`"),
+    }
+}
+
 fn proven(findings: &Findings, at: impl Fn(i64) -> String) -> String {
     let Some(report) = &findings.proven else { return "never; run `holdfast drill`".to_owned() };
     let took = match report.recovery_ms {
@@ -282,7 +303,9 @@ fn proven(findings: &Findings, at: impl Fn(i64) -> String) -> String {
 }
 
 /// The first line, the problems and the notes.
-fn summary(out: &mut Screen, findings: &Findings, verdict: &Verdict, age: &str) {
+fn summary(out: &mut Screen, findings: &Findings, verdict: &Verdict, now: i64) {
+    let (age, care) = (text::span(findings.age_ms(now)), findings.care(now).unwrap_or_default());
+    let needs = Vec::from_iter(care.needs().map(care::item));
     let (count, notes) = (verdict.failures().count(), findings.notes(verdict));
     let things = if count == 1 { "one thing needs".into() } else { format!("{count} things need") };
     let is_data_only = verdict.problems.iter().any(|found| {
@@ -294,6 +317,9 @@ fn summary(out: &mut Screen, findings: &Findings, verdict: &Verdict, age: &str) 
     let headline = match verdict.recoverable {
         Outcome::Failed => "NOT RECOVERABLE:".to_owned(),
         Outcome::Unknown => format!("NOT KNOWN whether a restore works, and {things} attention:"),
+        _ if count == 0 && !needs.is_empty() => {
+            format!("RECOVERABLE: the newest snapshot is {age} old, BUT etcd needs care:")
+        }
         _ if count == 0 => {
             format!("RECOVERABLE: the newest snapshot is {age} old, nothing needs attention.")
         }
@@ -313,6 +339,10 @@ fn summary(out: &mut Screen, findings: &Findings, verdict: &Verdict, age: &str) 
     if verdict.failures().any(|found| Check::OF_ROUND.contains(&found.check)) {
         out.paragraph(0, ROUND_ADVICE);
     }
+    if !needs.is_empty() && (count > 0 || verdict.recoverable != Outcome::Passed) {
+        out.paragraph(0, "etcd needs care:");
+    }
+    needs.iter().for_each(|item| out.paragraph(2, item));
     if !notes.is_empty() {
         out.paragraph(0, "Not covered:");
     }

@@ -56,7 +56,7 @@ pub(crate) const CRATES: [Row; 17] = [
     row("ctl", CTL, &[API, BOLT, CORE]),
     row("kube", KUBE, &[API, CORE, POLICIES]),
     row("restore", RESTORE, &[API, BOLT, CORE, KUBE, POLICIES, VAULT]),
-    row("agent", AGENT, &[API, BOLT, CORE, KUBE, POLICIES, RESTORE, VAULT]),
+    row("agent", AGENT, &[API, BOLT, CORE, CTL, KUBE, POLICIES, RESTORE, VAULT]),
     row("appliance", APPLIANCE, &[AGENT, API, CORE, POLICIES, RESTORE, SERVER, VAULT]),
     row("fleet", FLEET, &[AGENT, POLICIES, RESTORE, VAULT]),
     row("console", CONSOLE, &[API, CORE, FLEET, KUBE, POLICIES, RESTORE, VAULT]),

@@ -4,7 +4,7 @@ use super::source::Source;
 
 /// Each part may use those before it. The same order as in each `lib.rs`.
 const LAYERS: [(&str, &str); 3] = [
-    ("agent/src/", "stop config etcd vaults report context log stores snapshot daemon"),
+    ("agent/src/", "stop config etcd vaults report context log stores snapshot care daemon"),
     ("vault/src/", "boxed proto format store chain data open maintain"),
     (
         "restore/src/",

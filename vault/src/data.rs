@@ -3,6 +3,8 @@
 
 pub(crate) mod agent_policy;
 pub mod agents;
+#[doc(hidden)]
+pub mod care;
 pub mod files;
 pub mod log;
 #[doc(hidden)]

@@ -41,6 +41,8 @@ pub mod store;
 
 pub use chain::access;
 #[doc(hidden)]
+pub use data::care;
+#[doc(hidden)]
 pub use data::nodes;
 #[doc(hidden)]
 pub use data::readable;

@@ -94,6 +94,7 @@ pub(super) const FILE: &[Field] = &[
     section("drill", DRILL, "").about("Without this section, the agent runs no drills."),
     section("hooks", HOOKS, "")
         .about("Notifications when the cluster is no longer protected, and when it is again."),
+    section("care", CARE, "").about("When the agent runs `holdfast reclaim`."),
     section("run", RUN, "").about("How `holdfast run` begins and recovers the cluster."),
     section("spool", SPOOL, "")
         .about("Where a snapshot is buffered during a backup, encrypted with a key in memory."),
@@ -324,6 +325,19 @@ const SPOOL: &[Field] = &[
     value("directory", text, "/var/lib/holdfast/spool")
         .about("The default is the state directory."),
     value("sizeLimit", size, "16GiB").by_default().about("A larger snapshot is refused."),
+];
+
+const CARE: &[Field] = &[
+    value("reclaim", crontab, "\"0 2 * * 0\"").about("A schedule. By default there is none."),
+    value("onNoSpace", switch, "true").about(
+        "Also at the alarm NOSPACE, and at most hourly from 85 % of the quota. The default is \
+         false, but true under `holdfast run`.",
+    ),
+    value("dataDir", text, "/var/lib/etcd").about(
+        "The data directory of this machine's member, to check its free disk space. The default \
+         comes from etcd's manifest or unit.",
+    ),
+    value("quota", size, "8GiB").about("The quota of members that do not tell theirs."),
 ];
 
 const RUN: &[Field] = &[

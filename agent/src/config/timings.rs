@@ -38,7 +38,7 @@ impl Timings {
         pack_after: Duration::ZERO,
     };
 
-    pub(super) fn from_environment() -> Timings {
+    pub(crate) fn from_environment() -> Timings {
         match std::env::var_os("HOLDFAST_TEST_TIMINGS") {
             Some(value) if value == "short" => Timings::SHORT,
             _ => Timings::USUAL,

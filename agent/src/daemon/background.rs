@@ -1,6 +1,8 @@
-//! The work that goes on beside the jobs: the revision log, and the stores, each on a thread.
+//! The work that goes on beside the jobs: the revision log, the stores and the care of etcd, each
+//! on a thread.
 
-use super::{preflight, users};
+use super::{care, preflight, users};
+use crate::config::CareConfig;
 use crate::context::Context;
 use crate::log::{self, LogLink};
 use crate::report::outage::set_outage;
@@ -29,7 +31,7 @@ pub(crate) struct Background {
 }
 
 impl Background {
-    pub(crate) fn start(context: &Context, link: &Arc<LogLink>) -> Background {
+    pub(crate) fn start(context: &Context, link: &Arc<LogLink>, care: CareConfig) -> Background {
         let background =
             Background { shutdown: watch::Sender::new(()), halt: watch::Sender::new(()) };
         if let Some(config) = context.config.revision_log {
@@ -38,7 +40,10 @@ impl Background {
                 log::run(context, &link, config, shutdown).await;
             });
         }
-        let link = link.clone();
+        let (own, link) = (link.clone(), link.clone());
+        background.spawn("care", context, async move |context, shutdown| {
+            shutdown.unless(care::watch(context, &own, &care)).await;
+        });
         background.spawn("stores", context, async move |context, shutdown| {
             let all = futures::future::join5(
                 findings::watch(context, &link),

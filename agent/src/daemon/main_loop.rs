@@ -11,6 +11,7 @@
 use super::drill::Drill;
 use super::jobs::{JobResult, RoundRequest, Worker};
 use super::reload::{self, Accepted, Reload};
+use crate::config::CareConfig;
 use crate::context::Context;
 use crate::daemon::background::Background;
 use crate::daemon::cycle::{Action, Cycle, Ending, Event, Job};
@@ -20,6 +21,7 @@ use crate::log::{LogLink, Place, Role};
 use crate::report::health::is_overdue;
 use crate::report::hooks::HookNotifier;
 use crate::report::http::{Form, Pages};
+use crate::report::metrics::care::CareMetrics;
 use crate::report::metrics::{Metrics, seconds};
 use crate::report::outage::{self, Part};
 use crate::report::shared::{Shared, StateGuard};
@@ -147,8 +149,9 @@ impl Daemon {
     }
 
     /// The content of the HTTP pages.
-    pub fn pages(&self, registry: Registry) -> AgentPages {
+    pub fn pages(&self, mut registry: Registry) -> AgentPages {
         AgentPages {
+            care: CareMetrics::register(&mut registry),
             metrics: self.context.metrics.clone(),
             registry,
             shared: self.context.shared.clone(),
@@ -163,10 +166,11 @@ impl Daemon {
         mut self,
         signals: &mut Signals,
         listener: Option<Listener>,
+        care: CareConfig,
     ) -> Option<Accepted> {
         let (sender, mut requests) = mpsc::channel(1);
         let serving = listener.map(|listener| tokio::spawn(socket::serve(listener, sender)));
-        let background = Background::start(&self.context, &self.link);
+        let background = Background::start(&self.context, &self.link, care);
         notify(&[NotifyState::Ready]);
         let watchdog = sd_notify::watchdog_enabled().map(|limit| limit / 3);
         let mut event = Event::Wake;
@@ -481,6 +485,11 @@ impl Daemon {
             }
         }
         let status = self.context.hook_status(now);
+        if let Some((hooks, found)) =
+            self.hooks.as_ref().zip(self.context.shared.lock().care_findings())
+        {
+            hooks.update(status.of_care(&found));
+        }
         if let Some(hooks) = &self.hooks
             && is_settled
             && (has_looked || !status.kinds.is_empty())
@@ -534,6 +543,7 @@ fn start(job: Job, mut worker: Worker) -> Running {
 /// What the HTTP port shows of a running daemon.
 pub struct AgentPages {
     metrics: Metrics,
+    care: CareMetrics,
     registry: Registry,
     shared: Arc<Shared>,
     rounds: Schedule,
@@ -551,6 +561,8 @@ impl Pages for AgentPages {
         if let Some(witness) = &current.state.witness {
             self.metrics.show_cluster(&witness.cluster, &current.state.cluster_name);
         }
+        let examined_ms = current.care.as_ref().map_or(0, |report| report.time_ms);
+        self.care.show(&current.care_findings().unwrap_or_default(), examined_ms);
         drop(current);
         if has_failed || waiting.is_some_and(|since| is_overdue(since, &self.rounds, now)) {
             self.metrics.show_no_backup_yet();

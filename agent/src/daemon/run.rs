@@ -1,8 +1,7 @@
 //! Runs the agent: one round, or the daemon until SIGTERM.
 
 use super::jobs::{RoundRequest, Worker};
-use crate::config::Config;
-use crate::config::machine;
+use crate::config::{CareConfig, Config, machine};
 use crate::context::Context;
 use crate::daemon::cycle::{Cycle, Ending, Job, Settings};
 use crate::daemon::drill::{Drill, SandboxDrill};
@@ -134,12 +133,15 @@ pub async fn daemon(
     let hangup = signals(parts.reload.as_ref().map(|_| SignalKind::hangup()).as_slice())?;
     let mut signals = Signals { terminate, hangup };
     let lock = Arc::new(Lock::take(&config.state_directory)?);
+    let mut care = CareConfig::of(&config).map_err(io::Error::other)?;
     let mut config = config;
     let mut started = Started::with(&config, &parts, &lock).await?;
-    while let Some(Accepted { config: new, client }) = started.run(&mut signals).await {
+    while let Some(Accepted { config: new, care: new_care, client }) =
+        started.run(&mut signals, care.clone()).await
+    {
         started = match Started::with(&new, &parts, &lock).await {
             Ok(started) => {
-                config = new;
+                (config, care) = (new, new_care);
                 parts.reload.iter().for_each(|reload| reload.apply(&config));
                 tracing::info!("The new configuration is in force.");
                 // The client may have disconnected.
@@ -185,8 +187,8 @@ impl Started {
         Ok(Started { daemon, serving, socket: socket.ok() })
     }
 
-    async fn run(self, signals: &mut Signals) -> Option<Accepted> {
-        let accepted = self.daemon.run(signals, self.socket).await;
+    async fn run(self, signals: &mut Signals, care: CareConfig) -> Option<Accepted> {
+        let accepted = self.daemon.run(signals, self.socket, care).await;
         if let Some(serving) = self.serving {
             serving.abort();
             // The port is free when the task has ended.
@@ -340,6 +342,10 @@ async fn tend_stores(context: &Context, worker: &mut Worker) -> Vec<String> {
     // The record says how far each replica has come. The round has reported a failure to write it.
     drop(worker.record_node().await);
     worker.read_findings().await;
+    // A backup that is made of flags leaves the status to the cluster's agent.
+    if context.config.has_file() || !context.shared.lock().may_have_agent() {
+        super::care::examine_once(context).await;
+    }
     let current = context.shared.lock();
     let verdict = current.health().verdict(&context.rounds(), Timestamp::now());
     let learned = verdict.problems.iter().filter(|found| current.state.learned.contains(found));

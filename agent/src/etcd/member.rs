@@ -250,12 +250,17 @@ impl Survey {
 /// Finds members with a CORRUPT alarm in the errors of a Status; 0 means that the alarm names none.
 /// Unlike the call `Alarm`, this needs no quorum.
 pub fn corrupt_members(errors: &[String]) -> impl Iterator<Item = u64> {
+    alarmed_members(errors, "CORRUPT")
+}
+
+/// The same for any alarm.
+pub(crate) fn alarmed_members(errors: &[String], alarm: &'static str) -> impl Iterator<Item = u64> {
     // Go prints the message with one space or two.
-    let corrupt = errors.iter().filter(|error| {
+    let raised = errors.iter().filter(move |error| {
         let kind = error.split_once("alarm:").map(|(_, kind)| kind.trim_start());
-        kind.is_some_and(|kind| kind.starts_with("CORRUPT"))
+        kind.is_some_and(|kind| kind.starts_with(alarm))
     });
-    corrupt.map(|error| {
+    raised.map(|error| {
         let id = error.split_once("memberID:").map_or("", |(_, id)| id.trim_start());
         let digits = id.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(id.len());
         id[..digits].parse().unwrap_or(0)

@@ -49,6 +49,10 @@ pub(crate) async fn list(member: &Member) -> Result<Vec<proto::Member>, ClientEr
 }
 
 impl Voters {
+    pub(crate) fn new(ids: Vec<u64>, reached: Vec<Voter>, limit: Duration) -> Voters {
+        Voters { ids, reached, failures: Vec::new(), limit }
+    }
+
     /// `serving` is an endpoint of `client` that has a quorum.
     #[holdfast_vault::boxed(?Send)]
     pub(crate) async fn find(
@@ -59,16 +63,18 @@ impl Voters {
     ) -> Result<Voters, ClientError> {
         let (listed, own) = (list(serving).await?, serving.status().await?);
         let reach = async |voter: &proto::Member| {
-            let member = match own.header {
-                Some(header) if header.member_id == voter.id => Ok(Ok(serving.clone())),
-                _ => timeout(limit, reach(config, client, voter, &own)).await,
+            let header = own.header.unwrap_or_default();
+            let other = reach(config, client, voter, header.cluster_id, Some(own.leader));
+            let member = match header.member_id == voter.id {
+                true => Ok(Ok(serving.clone())),
+                false => timeout(limit, async { Ok(other.await?.0) }).await,
             };
             let member = member.unwrap_or_else(|_| Err(format!("no answer within {limit:?}")));
             let member = member.map_err(|reason| format!("member {:x}: {reason}", voter.id))?;
             Ok(Voter { id: voter.id, is_leader: voter.id == own.leader, member })
         };
         let ids = listed.iter().map(|voter| voter.id).collect();
-        let mut voters = Voters { ids, limit, ..Voters::default() };
+        let mut voters = Voters::new(ids, Vec::new(), limit);
         for found in join_all(listed.iter().map(reach)).await {
             match found {
                 Ok(voter) => voters.reached.push(voter),
@@ -112,7 +118,7 @@ impl Voters {
     }
 
     #[holdfast_vault::boxed(?Send)]
-    async fn read_in_passes(&self, passes: usize) -> Vec<Ballot> {
+    pub(crate) async fn read_in_passes(&self, passes: usize) -> Vec<Ballot> {
         let empty = |voter: &Voter| Ballot { id: voter.id, ..Ballot::default() };
         let mut ballots = Vec::from_iter(self.reached.iter().map(empty));
         for _ in 0..passes {
@@ -158,13 +164,15 @@ impl Voters {
     }
 }
 
-/// The first URL at which a voter answers, configured or advertised.
-async fn reach(
+/// The first URL at which a member answers, configured or advertised. `leader`: the one that it
+/// must name.
+pub(crate) async fn reach(
     config: &EtcdConfig,
     client: &Client,
     voter: &proto::Member,
-    own: &StatusResponse,
-) -> Result<Member, String> {
+    cluster_id: u64,
+    leader: Option<u64>,
+) -> Result<(Member, StatusResponse), String> {
     let advertised = client_urls(voter).into_iter().take(MOST_URLS);
     let mut urls = Vec::from_iter(client.members().iter().map(|one| one.endpoint().to_owned()));
     urls.extend(advertised.filter(|url| client.member(url).is_err()));
@@ -178,13 +186,15 @@ async fn reach(
                 .map_err(|error| fail(error.to_string()))?,
         };
         let status = member.status().await.map_err(|error| fail(error.to_string()))?;
-        let (theirs, ours) = (status.header.unwrap_or_default(), own.header.unwrap_or_default());
-        if (theirs.cluster_id, theirs.member_id) != (ours.cluster_id, voter.id) {
+        let header = status.header.unwrap_or_default();
+        if (header.cluster_id, header.member_id) != (cluster_id, voter.id) {
             return Err(());
         }
-        let is_in_cluster = status.leader == own.leader;
-        is_in_cluster.then_some(member).ok_or_else(|| fail("it has another leader or none".into()))
+        let is_in_cluster = leader.is_none_or(|leader| status.leader == leader);
+        is_in_cluster
+            .then_some((member, status))
+            .ok_or_else(|| fail("it has another leader or none".into()))
     };
     let found = select_ok(urls.iter().map(|url| Box::pin(attempt(url)))).await;
-    found.map(|(member, _)| member).map_err(|()| reason.take())
+    found.map(|(first, _)| first).map_err(|()| reason.take())
 }

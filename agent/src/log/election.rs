@@ -3,11 +3,15 @@
 //! etcd grants an id only once, so no key is needed, and the cluster's revision does not change.
 //! The lease is no fence: an agent that was paused renews its successor's lease. It stops when it
 //! sees that agent's epoch in the vault.
+//!
+//! During NOSPACE etcd grants no lease. The epochs alone then decide, and the writer goes on asking
+//! for the lease.
 
 use holdfast_api::client::{Client, ClientError};
 use holdfast_api::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
 };
+use holdfast_ctl::rolling::is_no_space;
 use holdfast_vault::format::ClusterId;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -50,16 +54,31 @@ impl Renewals {
         }
     }
 
+    /// Records other evidence that the writer is in this cluster.
+    pub(super) fn confirm(&mut self) {
+        self.renewed = Some(Instant::now());
+    }
+
     /// Whether it was renewed a short time ago.
     pub(super) fn is_recent(&self) -> bool {
         self.renewed.is_some_and(|renewed| renewed.elapsed() < TAKEOVER * 2)
     }
 }
 
-async fn grant(client: &Client, id: i64) -> Result<bool, ClientError> {
+/// The answer to a request for the lease.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Grant {
+    Granted,
+    /// Another agent has it.
+    Taken,
+    NoSpace,
+}
+
+async fn grant(client: &Client, id: i64) -> Result<Grant, ClientError> {
     match client.lease().lease_grant(LeaseGrantRequest { ttl: TTL_SECONDS, id }).await {
-        Err(status) if status.message().ends_with("lease already exists") => Ok(false),
-        answer => client.check("LeaseGrant", answer).map(|_| true),
+        Err(status) if status.message().ends_with("lease already exists") => Ok(Grant::Taken),
+        Err(status) if is_no_space(&status) => Ok(Grant::NoSpace),
+        answer => client.check("LeaseGrant", answer).map(|_| Grant::Granted),
     }
 }
 
@@ -73,7 +92,7 @@ async fn keep(client: Client, id: i64) {
         };
         match timeout(RENEW_EVERY, renew).await {
             Ok(Ok(Some(renewed)))
-                if renewed.ttl <= 0 && matches!(grant(&client, id).await, Ok(false)) =>
+                if renewed.ttl <= 0 && matches!(grant(&client, id).await, Ok(Grant::Taken)) =>
             {
                 return;
             }
@@ -104,11 +123,13 @@ impl Lease {
         Ok((answer.granted_ttl > 0).then_some(answer.ttl))
     }
 
-    /// `false`: another agent has it.
-    pub(super) async fn acquire(&mut self) -> Result<bool, ClientError> {
-        let is_granted = grant(&self.client, self.id).await?;
-        self.renewing = is_granted.then(|| tokio::spawn(keep(self.client.clone(), self.id)));
-        Ok(is_granted)
+    pub(super) async fn request(&self) -> Result<Grant, ClientError> {
+        grant(&self.client, self.id).await
+    }
+
+    /// Renews it from now on, and asks for it whenever it does not exist.
+    pub(super) fn keep(&mut self) {
+        self.renewing = Some(tokio::spawn(keep(self.client.clone(), self.id)));
     }
 
     /// Ends when another agent has taken over. While the store is away, the lease is left to any
@@ -124,7 +145,11 @@ impl Lease {
             let mut free_at = Instant::now();
             while free_at.elapsed() < TAKEOVER {
                 tokio::time::sleep(ASK_EVERY).await;
-                if !*is_store_away.borrow() && self.acquire().await.is_ok() {
+                let is_back = !*is_store_away.borrow();
+                if is_back && let Ok(answer) = self.request().await {
+                    if answer != Grant::Taken {
+                        self.keep();
+                    }
                     break;
                 }
                 if !self.is_taken().await.unwrap_or(false) {

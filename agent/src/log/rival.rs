@@ -5,12 +5,16 @@
 //! cannot show that it lives, so a newcomer may get in; one that has run all the time then wins the
 //! vault back. A refusal is kept in the agent's state, and no silence of the writer ends it.
 
+use super::LogError;
 use super::election::{ASK_EVERY, Lease, Renewals};
 use crate::config::{Config, RevisionLogConfig};
 use crate::context::Context;
+use crate::etcd::continuity::{Continuity, HistoryEnd};
+use crate::etcd::member::alarmed_members;
 use crate::report::health::keeps_schedule;
 use crate::report::state::{AgentState, ClusterMark};
 use holdfast_api::client::{Client, ClientError};
+use holdfast_api::etcdserverpb::StatusRequest;
 use holdfast_restore::text;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::clock::{Clock, SystemClock};
@@ -133,19 +137,53 @@ pub(crate) async fn evidence_against_successor(
 }
 
 /// The sign of life of a writer in another cluster, for a cluster with the same history so far: it
-/// may run on a copy of a member's disk. A writer in this cluster renews the lease.
+/// may run on a copy of a member's disk. A writer in this cluster renews the lease. During NOSPACE
+/// it may have none, so its log must show where it is.
 pub(crate) async fn evidence_against_twin(
     context: &Context,
     vault: &mut Vault,
     client: &Client,
 ) -> Result<Option<String>, ChainError> {
+    let was_full = is_full(client).await;
     let Some(sign) = evidence(&context.config, vault).await? else { return Ok(None) };
-    Ok((!is_lease_renewed(client, vault).await.unwrap_or(false)).then_some(sign))
+    let is_sibling = is_lease_renewed(client, vault).await.unwrap_or(false)
+        || (was_full || is_full(client).await)
+            && log_follows(&context.config, vault, client).await.unwrap_or(false);
+    Ok((!is_sibling).then_some(sign))
+}
+
+async fn is_full(client: &Client) -> bool {
+    let status = client.maintenance().status(StatusRequest {}).await;
+    status.is_ok_and(|status| alarmed_members(&status.get_ref().errors, "NOSPACE").count() > 0)
+}
+
+/// Whether the log soon has this cluster's revision, and nothing that this cluster lacks.
+#[holdfast_vault::boxed(?Send)]
+pub(super) async fn log_follows(
+    config: &Config,
+    vault: &mut Vault,
+    client: &Client,
+) -> Result<bool, LogError> {
+    let (member, header) = client.serving().await?;
+    let every = config.revision_log.unwrap_or_default().recovery_point;
+    let deadline = Instant::now() + every + LONGEST_LEASE;
+    while Instant::now() < deadline {
+        vault.refresh().await?;
+        let (end, _) = HistoryEnd::of(vault, &Log::list_ends(vault.chain()).await?).await?;
+        if end.revision >= header.revision {
+            return Ok(matches!(end.ask(member).await?, Continuity::Continues { .. }));
+        }
+        tokio::time::sleep(ASK_EVERY).await;
+    }
+    Ok(false)
 }
 
 /// Watches the log until even an idle cluster would have added to it, unless it is long overdue or
 /// its writer has stopped. Gives the sign of life; objects that come late from a spool are none.
-async fn evidence(config: &Config, vault: &mut Vault) -> Result<Option<String>, ChainError> {
+pub(super) async fn evidence(
+    config: &Config,
+    vault: &mut Vault,
+) -> Result<Option<String>, ChainError> {
     let log = config.revision_log.unwrap_or_default();
     let every = log.recovery_point;
     let time = |silence| log.heartbeat().saturating_sub(silence).max(every) + every + DELAY;

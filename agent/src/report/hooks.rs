@@ -6,6 +6,7 @@
 //! - A hook that fails is tried again after growing pauses, [`MOST_ATTEMPTS`] times.
 //! - Receivers that forget, or that wait for a sign of life, get the state again and again, but
 //!   only while the main loop keeps it up to date.
+//! - "etcd needs care" is a second state, told in the same way. It is no sign of life.
 //! - Deletions, new keys and shortfalls are no state: each is told once, and not after a restart.
 //! - A hook that hangs delays no round and ends with its timeout.
 //! - No log line contains addresses, headers or keys.
@@ -49,6 +50,9 @@ const DELETIONS_TOGETHER: (Duration, usize) = (Duration::from_secs(2), 10);
 /// Follows a kind of problem that a hook may or may not have received.
 const UNCONFIRMED: char = '?';
 
+/// In the state file, this precedes the name of a hook for what it was told of etcd's care.
+const CARE: &str = "care of ";
+
 /// The status, and when it was last confirmed.
 type Update = Option<(HookStatus, Instant)>;
 
@@ -75,6 +79,15 @@ impl Hook {
         }
     }
 
+    /// The name under which the state file has what it was told of such a status.
+    fn memory(&self, status: &HookStatus) -> String {
+        format!("{}{}", if status.care.is_some() { CARE } else { "" }, self.name())
+    }
+
+    fn is_repeated(&self, is_care: bool) -> bool {
+        self.format().is_repeated() && (!is_care || self.format().has_alerts())
+    }
+
     fn format(&self) -> Format {
         match self {
             Hook::Webhook(webhook) => webhook.receiver.format,
@@ -96,6 +109,7 @@ impl Hook {
 #[derive(Debug)]
 pub struct HookNotifier {
     status: watch::Sender<Update>,
+    care: watch::Sender<Update>,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -104,25 +118,29 @@ impl HookNotifier {
     pub fn start(config: &Arc<Config>, shared: &Arc<Shared>) -> Option<HookNotifier> {
         let hooks = config.hooks.as_ref()?;
         let (status, updates) = watch::channel(None);
-        let start = |hook: Hook| {
-            let (config, shared, updates) = (config.clone(), shared.clone(), updates.clone());
-            if hook.format().is_repeated() {
+        let care = watch::Sender::new(None);
+        let start = |hook: &Hook, is_care| {
+            let (hook, config, shared) = (hook.clone(), config.clone(), shared.clone());
+            let updates = if is_care { care.subscribe() } else { updates.clone() };
+            if hook.is_repeated(is_care) {
                 tokio::spawn(repeat(hook, hooks.interval, config, shared, updates))
             } else {
                 tokio::spawn(report_changes(hook, config, shared, updates))
             }
         };
-        let mut tasks: Vec<_> = Hook::all(hooks).into_iter().map(start).collect();
+        let both = |hook: Hook| [start(&hook, false), start(&hook, true)];
+        let mut tasks = Vec::from_iter(Hook::all(hooks).into_iter().flat_map(both));
         for hook in Hook::all(hooks).into_iter().filter(|_| hooks.deletions.is_some()) {
             let deletions = shared.deletions.0.subscribe();
             tasks.push(tokio::spawn(report_deletions(hook, deletions, updates.clone())));
         }
-        Some(HookNotifier { status, tasks })
+        Some(HookNotifier { status, care, tasks })
     }
 
     /// Reports the current status if it has changed.
     pub fn update(&self, status: HookStatus) {
-        self.status.send_if_modified(|known| {
+        let sender = if status.care.is_some() { &self.care } else { &self.status };
+        sender.send_if_modified(|known| {
             let has_changed = known.as_ref().is_none_or(|(known, _)| *known != status);
             *known = Some((status, Instant::now()));
             has_changed
@@ -276,9 +294,13 @@ async fn repeat(
 /// Reports the status after the one round of a process.
 pub async fn notify_once(config: &Config, shared: &Shared, status: &HookStatus) {
     let Some(hooks) = &config.hooks else { return };
-    let each = Hook::all(hooks).into_iter().map(|hook| async move {
+    let care = shared.lock().care_findings().map(|found| status.of_care(&found));
+    let (all, statuses) = (Hook::all(hooks), [status].into_iter().chain(&care));
+    let calls =
+        Vec::from_iter(statuses.flat_map(|status| all.iter().map(move |hook| (hook, status))));
+    let each = calls.into_iter().map(|(hook, status)| async move {
         for failed in 1..=MOST_ATTEMPTS_AT_ONCE {
-            if notify(&hook, config, shared, status).await || failed == MOST_ATTEMPTS_AT_ONCE {
+            if notify(hook, config, shared, status).await || failed == MOST_ATTEMPTS_AT_ONCE {
                 break;
             }
             tokio::time::sleep(Duration::from_secs(failed.into())).await;
@@ -295,9 +317,11 @@ pub async fn notify_once(config: &Config, shared: &Shared, status: &HookStatus) 
 /// Calls a hook if there is a change to report, and remembers what it was notified of. Gives false
 /// if the call must be repeated.
 async fn notify(hook: &Hook, config: &Config, shared: &Shared, status: &HookStatus) -> bool {
-    let notified = shared.lock().state.notified.get(hook.name()).cloned().unwrap_or_default();
+    let name = hook.memory(status);
+    let notified = shared.lock().state.notified.get(&name).cloned().unwrap_or_default();
     let format = hook.format();
-    let due = if format.is_repeated() || format.has_alerts() && notified != status.kinds {
+    let is_repeated = hook.is_repeated(status.care.is_some());
+    let due = if is_repeated || format.has_alerts() && notified != status.kinds {
         status.state()
     } else {
         event(&notified, status)
@@ -310,7 +334,7 @@ async fn notify(hook: &Hook, config: &Config, shared: &Shared, status: &HookStat
             let tried = unknown
                 .map(|kind| format!("{kind}{UNCONFIRMED}"))
                 .filter(|it| !notified.contains(it));
-            remember(hook, config, shared, notified.iter().cloned().chain(tried).collect());
+            remember(&name, config, shared, notified.iter().cloned().chain(tried).collect());
         }
         let known: BTreeSet<_> =
             notified.iter().map(|it| it.trim_end_matches(UNCONFIRMED).to_owned()).collect();
@@ -328,13 +352,23 @@ async fn notify(hook: &Hook, config: &Config, shared: &Shared, status: &HookStat
     } else if notified == status.kinds || !status.has_completed_round {
         return true;
     }
-    remember(hook, config, shared, status.kinds.clone());
+    remember(&name, config, shared, status.kinds.clone());
     true
 }
 
-fn remember(hook: &Hook, config: &Config, shared: &Shared, kinds: Vec<String>) {
+/// Whether a hook still waits for the end of a finding in etcd.
+pub(crate) fn has_open_care(shared: &Shared) -> bool {
+    shared
+        .lock()
+        .state
+        .notified
+        .iter()
+        .any(|(name, kinds)| name.starts_with(CARE) && !kinds.is_empty())
+}
+
+fn remember(name: &str, config: &Config, shared: &Shared, kinds: Vec<String>) {
     let mut current = shared.lock();
-    current.state.notified.insert(hook.name().to_owned(), kinds);
+    current.state.notified.insert(name.to_owned(), kinds);
     if let Err(error) = current.save(&config.state_directory) {
         tracing::error!(
             %error,
@@ -354,8 +388,11 @@ pub(crate) fn forget_changed(state: &mut AgentState, config: Option<&HooksConfig
     let urls = webhooks.iter().map(|one| (one.name().to_owned(), hash(one))).collect();
     let old = std::mem::replace(&mut state.hook_urls, urls);
     let is_same =
-        |name: &String| old.get(name).is_none_or(|url| state.hook_urls.get(name) == Some(url));
-    state.notified.retain(|name, _| config.is_some_and(|hooks| hooks.has(name)) && is_same(name));
+        |name: &str| old.get(name).is_none_or(|url| state.hook_urls.get(name) == Some(url));
+    state.notified.retain(|name, _| {
+        let name = name.trim_start_matches(CARE);
+        config.is_some_and(|hooks| hooks.has(name)) && is_same(name)
+    });
 }
 
 /// Reads the files of all webhooks as a call would.

@@ -7,6 +7,7 @@
 //! - No label holds a key, a value, or anything else that grows without limit. Steps, jobs and
 //!   kinds of failure are fixed words.
 
+pub(crate) mod care;
 pub mod certificates;
 mod known;
 mod locks;

@@ -7,6 +7,7 @@ use crate::vaults::damage;
 use holdfast_policies::health::{Check, Observation};
 use holdfast_restore::evidence::Evidence;
 use holdfast_vault::access::Access;
+use holdfast_vault::care;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::keys::Keyring;
 use holdfast_vault::nodes::{Node, Nodes};
@@ -72,6 +73,10 @@ pub struct CurrentState {
     pub(crate) nodes: KnownNodes,
     /// Why no second member has confirmed the last backup. That fails no health check.
     pub(crate) not_compared: Option<String>,
+    /// The last examination of etcd; `None`: there was none, or another agent examines it.
+    pub(crate) care: Option<care::Report>,
+    /// The room of this machine's member, as other agents are told.
+    pub(crate) room: Option<care::Room>,
     /// Whether the daemon has tried to read the findings of others.
     pub(crate) has_looked: bool,
     /// One message for each damaged object that the newest snapshot needs.

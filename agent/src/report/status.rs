@@ -18,6 +18,7 @@ use holdfast_restore::evidence::{DRILL_LEASE_MS, REPEATED, failures, of_problem}
 use holdfast_restore::readiness::DEFAULT_AGE;
 use holdfast_vault::access::{Access, AccessError};
 use holdfast_vault::agents;
+use holdfast_vault::care::{Report, Room};
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::locks::lock_margin_ms;
 use holdfast_vault::log::Place;
@@ -209,6 +210,9 @@ struct Pending {
     observations: Option<Vec<proto::Observation>>,
     /// The results that can end the problems of earlier versions.
     observed: Vec<Observation>,
+    /// Its figures go out with any write, but cause none.
+    care: Option<Report>,
+    room: Option<Room>,
     plan: Plan,
     /// Whether the vault holds the history of another cluster.
     is_refused: bool,
@@ -267,6 +271,7 @@ impl StatusWriter {
             let is_due = known.as_ref().map(Pending::findings).unwrap_or_default()
                 != new.findings()
                 || known.as_ref().is_some_and(|known| known.is_suspended)
+                || known.as_ref().is_some_and(|known| known.care_ids() != new.care_ids())
                 || !in_job
                     && known.as_ref().is_none_or(|known| {
                         (&known.status, &known.plan) != (&new.status, &new.plan)
@@ -335,6 +340,8 @@ fn pending(shared: &Shared, rounds: &Schedule, mut plan: Plan) -> Option<Pending
         status,
         observations: is_needed.then_some(own),
         observed: current.state.observed.clone(),
+        care: current.care.clone().filter(|_| !plan.is_standby),
+        room: current.room.filter(|_| !is_refused),
         plan,
         is_refused,
         is_suspended: false,
@@ -348,6 +355,10 @@ impl Pending {
         own.map(|seen| &*seen.subject)
             .chain(self.status.problems.iter().map(|one| &*one.id))
             .collect()
+    }
+
+    fn care_ids(&self) -> (Option<Vec<String>>, Option<Room>) {
+        (self.care.as_ref().map(Report::ids), self.room)
     }
 
     /// Each lease is renewed twice before it ends.
@@ -375,7 +386,8 @@ impl Pending {
     }
 
     async fn write_record(&self) -> Result<(), ChainError> {
-        let Some(observations) = self.observations.clone() else { return Ok(()) };
+        let Some(mut observations) = self.observations.clone() else { return Ok(()) };
+        observations.extend(self.room.as_ref().map(Room::observation));
         agents::write(
             &self.access,
             &Status { observations, problems: Vec::new(), ..self.status.clone() },
@@ -404,6 +416,8 @@ impl Pending {
                 status.problems.push(proto::Problem { origin, ..problem.clone() });
             }
         }
+        let care = self.care.clone().or_else(|| Report::of(&before));
+        status.observations = care.as_ref().map(Report::observations).unwrap_or_default();
         keep_evidence(&mut status, before);
         write(&self.access, &status).await
     }

@@ -7,7 +7,7 @@ use holdfast_fleet::{Fleet, Line, State, headline};
 use holdfast_restore::drill::DrillResult;
 use holdfast_restore::text;
 
-use crate::page::{Badge, Page};
+use crate::page::{Badge, Page, care_texts};
 use crate::query::Query;
 use crate::{Level, Settings};
 
@@ -51,7 +51,11 @@ pub(crate) fn show(
     let rows = matching.map(|line| Row {
         line,
         badge: Badge::of(line),
-        cause: if settings.level == Level::Browse { line.cause() } else { line.error.clone() },
+        cause: match (settings.level, line.care()) {
+            (Level::Browse, _) => line.cause(),
+            (level, Some(care)) => care_texts(&care, level).into_iter().next().unwrap_or_default(),
+            (_, None) => line.error.clone(),
+        },
         at_risk: line.at_risk_ms.map(text::span),
         is_late: line.copies.first().is_some_and(|newest| !newest.is_current),
         last_drill: line.last_drill(now_ms),

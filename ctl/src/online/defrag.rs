@@ -5,36 +5,56 @@
 //! The first failure ends such a run: the members' disks are usually alike, so a copy that has
 //! filled one would fill them all.
 
-mod lock;
-
+use super::queue::wait_for_interrupt;
 use super::session::Call;
-use crate::failure::{Failure, status_message};
-use holdfast_api::client::Client;
-use holdfast_api::etcdserverpb::{
-    DefragmentRequest, Member, MemberListRequest, RangeRequest, StatusResponse,
-};
+use crate::failure::Failure;
+use crate::rolling::{self, LEFTOVER_ADVICE, Lock};
+use holdfast_api::client::{self, Client};
+use holdfast_api::etcdserverpb::{Member, MemberListRequest, StatusResponse};
 use holdfast_core::duration::GoDuration;
 use std::time::{Duration, Instant};
-use tokio::time::timeout;
 
-/// How long a member may take to catch up after its defragmentation.
-const RECOVERY: Duration = Duration::from_secs(60);
-/// How long a member may take to show that it is there, whatever `--command-timeout` allows.
-const PROBE: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(200);
-
-const LEFTOVER_ADVICE: &str = "etcd may have left a partial copy of the database on that member, \
-    as member/snap/db.tmp.* in its data directory. Once the member has stopped writing to that \
-    file, delete it, and check the free disk space";
+/// Longer than a defragmentation may take: the only endpoint may be the member that works.
+const LOCK_TTL: Duration = Duration::from_secs(15 * 60);
 
 pub(super) async fn defrag(call: &Call) -> Result<(), Failure> {
     if !call.args.bool("exclusive") {
-        return defrag_each(call).await;
+        return defrag_each(call, None).await;
     }
-    lock::exclusively(call, defrag_each(call)).await
+    let say = |text| call.console.log(text);
+    let Some(lock) = Lock::acquire(&call.session()?.client, LOCK_TTL, &say).await? else {
+        return Err(Failure::error(
+            "etcdserver: mvcc: database space exceeded, so there is no lock; run `holdfast reclaim`",
+        ));
+    };
+    let outcome = tokio::select! {
+        outcome = defrag_each(call, Some(&lock)) => outcome,
+        () = wait_for_interrupt() => Err(Failure::error("interrupted")),
+    };
+    lock.release().await;
+    outcome
 }
 
-async fn defrag_each(call: &Call) -> Result<(), Failure> {
+/// The last steps before a member's turn in an exclusive run.
+async fn prepare(
+    call: &Call,
+    lock: &Lock,
+    member: &client::Member,
+    voters: &[Member],
+) -> Result<(), String> {
+    if !lock.is_held() {
+        return Err("the lock is lost".to_owned());
+    }
+    let ids = Vec::from_iter(voters.iter().map(|voter| voter.id));
+    if ids.len() > 1
+        && let Some(id) = rolling::move_leadership(member, &ids).await?
+    {
+        call.console.log(format!("Moved the leadership to member {id:x}"));
+    }
+    Ok(())
+}
+
+async fn defrag_each(call: &Call, lock: Option<&Lock>) -> Result<(), Failure> {
     let mut endpoints = call.endpoints().await?;
     let mut voters = Vec::new();
     if call.args.bool("cluster") {
@@ -63,16 +83,19 @@ async fn defrag_each(call: &Call) -> Result<(), Failure> {
             Ok(_) => check_others(call, &voters, &endpoint).await,
             Err(why) => Err(why),
         };
+        let member = &client.members()[0];
+        if let Some(lock) = lock.filter(|_| outcome.is_ok()) {
+            outcome = prepare(call, lock, member, &voters).await;
+        }
         let start = Instant::now();
         let mut may_have_leftover = false;
         if outcome.is_ok() {
-            let answer = client.maintenance().defragment(DefragmentRequest {}).await;
-            outcome = answer.map(drop).map_err(|status| status_message(&status));
+            outcome = rolling::defragment(member).await;
             may_have_leftover = outcome.is_err();
         }
         let took = GoDuration::from(start.elapsed());
         if outcome.is_ok() && voters.len() > 1 {
-            outcome = wait_until_healthy(&client).await;
+            outcome = rolling::wait_until_healthy(member).await;
         }
         match outcome {
             Ok(()) => call
@@ -106,9 +129,7 @@ async fn status_at(
     voters: &[Member],
     endpoint: &String,
 ) -> Result<StatusResponse, String> {
-    let answer = timeout(PROBE, client.members()[0].status()).await;
-    let status =
-        answer.map_err(|_| format!("no answer within {PROBE:?}"))?.map_err(|it| it.to_string())?;
+    let status = rolling::status(&client.members()[0]).await?;
     let id = status.header.map_or(0, |header| header.member_id);
     match voters.iter().find(|voter| voter.client_urls.contains(endpoint) && voter.id != id) {
         Some(voter) => Err(format!(
@@ -134,7 +155,7 @@ async fn check_others(call: &Call, voters: &[Member], endpoint: &String) -> Resu
         for url in &voter.client_urls {
             if let Ok(client) = call.client_at(url)
                 && status_at(&client, std::slice::from_ref(voter), url).await.is_ok()
-                && is_healthy(&client).await
+                && rolling::is_healthy(&client.members()[0]).await
             {
                 continue 'voters;
             }
@@ -145,22 +166,4 @@ async fn check_others(call: &Call, voters: &[Member], endpoint: &String) -> Resu
         ));
     }
     Ok(())
-}
-
-async fn wait_until_healthy(client: &Client) -> Result<(), String> {
-    let deadline = Instant::now() + RECOVERY;
-    while !is_healthy(client).await {
-        if Instant::now() >= deadline {
-            return Err(format!("defragmented, but not healthy {RECOVERY:?} later"));
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
-    Ok(())
-}
-
-/// Whether the member answers a linearizable read. A refusal is an answer too.
-async fn is_healthy(client: &Client) -> bool {
-    let request = RangeRequest { key: b"health".to_vec(), ..RangeRequest::default() };
-    let answer = timeout(PROBE, client.kv().range(request)).await;
-    answer.is_ok_and(|answer| !client.check("Range", answer).is_err_and(|it| it.is_temporary()))
 }

@@ -25,6 +25,11 @@ pub(super) fn is_local(address: IpAddr) -> bool {
         })
 }
 
+/// Whether a URL leads to this machine. It may wait for DNS.
+pub fn is_local_url(url: &str) -> bool {
+    host_and_port(url).is_some_and(|(host, _)| addresses(&host).into_iter().any(is_local))
+}
+
 /// The addresses of a host name or an address.
 pub(super) fn addresses(host: &str) -> Vec<IpAddr> {
     (host, 0).to_socket_addrs().into_iter().flatten().map(|it| it.ip()).collect()

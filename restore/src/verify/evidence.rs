@@ -11,7 +11,7 @@ use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::proto::{ObjectKind, Problem, Status};
 use holdfast_vault::snapshot::SnapshotError;
 use holdfast_vault::snapshot::view::SnapshotView;
-use holdfast_vault::status;
+use holdfast_vault::{care, status};
 use std::collections::BTreeMap;
 
 use super::drill::Reports;
@@ -122,7 +122,8 @@ pub fn of_record(record: &AgentRecord, now_ms: i64) -> Vec<Observation> {
             return vec![unknown(lost), Observation { at: Stamp::time(written_ms), ..damage }];
         }
     };
-    let mut all = Vec::from_iter(observations.iter().map(|seen| seen.read(host, written_ms)));
+    let observations = observations.iter().filter(|seen| seen.check != care::CHECK);
+    let mut all = Vec::from_iter(observations.map(|seen| seen.read(host, written_ms)));
     // A clock that is far ahead must not make a finding outlast the next checks.
     let latest_ms = written_ms.saturating_add(MAX_SKEW_MS);
     all.iter_mut().for_each(|seen| seen.at.time_ms = seen.at.time_ms.min(latest_ms));

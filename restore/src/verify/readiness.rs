@@ -26,7 +26,7 @@ use holdfast_vault::proto::{CatalogueEntry, Report, Status};
 use holdfast_vault::restorable::{Interval, RecoveryPoint, Restorable, Scope};
 use holdfast_vault::snapshot::SnapshotError;
 use holdfast_vault::status::AgentStatus;
-use holdfast_vault::{StoreError, Vault};
+use holdfast_vault::{StoreError, Vault, care};
 
 use super::drill::stored_reports;
 use super::evidence::{Evidence, damaged_objects, inventory};
@@ -544,6 +544,17 @@ impl Findings {
             .map(|it| it.lock_margin_ms);
         let margin_ms = configured.max(recorded);
         (margin_ms.is_some() || status.is_none()).then(|| store.lock_problem(now_ms, margin_ms))?
+    }
+
+    /// What an agent has last found in the running etcd; `None`: no agent has looked lately.
+    #[doc(hidden)]
+    pub fn care(&self, now_ms: i64) -> Option<care::Report> {
+        let status = self.status.as_ref()?;
+        // A running agent writes only when its findings change.
+        let is_running = !status.has_stopped && now_ms < status.overdue_ms;
+        let end_ms = if is_running { status.written_ms } else { now_ms };
+        let oldest_ms = end_ms.saturating_sub(duration::millis(DEFAULT_AGE));
+        care::Report::of(status).filter(|report| report.time_ms > oldest_ms)
     }
 
     /// Age of the newest snapshot.

@@ -12,6 +12,8 @@ mod error;
 mod fault;
 mod login;
 mod mark;
+#[doc(hidden)]
+pub mod probe;
 mod route;
 mod socket;
 mod tls;

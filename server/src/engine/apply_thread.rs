@@ -306,8 +306,15 @@ impl ApplyThread {
             if compaction.physical {
                 let (done, on_disk) = oneshot::channel();
                 state.physical.push((compaction.revision, done));
-                outcome.answer = Ok(Answer::Compacting(on_disk));
+                outcome.answer = Ok(Answer::Compacting(on_disk, None));
             }
+        } else if request.request.compaction.is_some_and(|compaction| compaction.physical)
+            && !matches!(state.step, compacting::Step::Idle)
+        {
+            // As in upstream, the refusal waits for the compaction that is under way.
+            let (done, on_disk) = oneshot::channel();
+            state.physical.push((0, done));
+            outcome.answer = Ok(Answer::Compacting(on_disk, outcome.answer.err()));
         }
         self.waiters.answer(request.id, (outcome.answer, revision));
         Ok(())

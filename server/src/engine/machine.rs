@@ -30,7 +30,8 @@ pub(crate) enum Answer {
     /// A compaction was accepted.
     Compaction,
     /// The same for a caller that waits until the deletions are on disk, which the receiver tells.
-    Compacting(oneshot::Receiver<()>),
+    /// With a refusal, they are those of an earlier compaction.
+    Compacting(oneshot::Receiver<()>, Option<Status>),
     /// A granted lease: id and TTL in seconds.
     LeaseGrant(i64, i64),
     /// The alarms that were listed, raised or cleared.

@@ -201,7 +201,7 @@ fn size(answer: &Answer, header: pb::ResponseHeader) -> usize {
         Answer::Put(response) => response.encoded_len(),
         Answer::DeleteRange(response) => response.encoded_len(),
         Answer::Txn(response) => response.encoded_len(),
-        Answer::Compaction | Answer::Compacting(_) => {
+        Answer::Compaction | Answer::Compacting(..) => {
             pb::CompactionResponse { header: Some(bare) }.encoded_len()
         }
         Answer::LeaseGrant(id, ttl) => {

@@ -3,7 +3,7 @@
 //! A problem's text may quote etcd, so each format gets it in a form that mentions nobody and is no
 //! markup, and cut to the receiver's limit.
 
-use super::message::{Notice, Topic};
+use super::message::{Notice, Topic, URGENT};
 use crate::config::Format;
 use holdfast_vault::access::sha256;
 use holdfast_vault::format::hex;
@@ -75,7 +75,9 @@ impl Format {
                     | Topic::Deletion
                     | Topic::Restore
                     | Topic::Key
-                    | Topic::Shortfall => Some("log"),
+                    | Topic::Shortfall
+                    | Topic::Care
+                    | Topic::CareEnded => Some("log"),
                 };
                 Request::Text(part, cut(text, 10_000))
             }
@@ -112,7 +114,7 @@ fn alerts<'m>(message: &'m Notice, notified: &'m [String]) -> impl Iterator<Item
         Topic::Restore => Some("restore"),
         Topic::Key => Some("key"),
         Topic::Shortfall => Some("shortfall"),
-        Topic::Failure | Topic::Recovery => None,
+        Topic::Failure | Topic::Recovery | Topic::Care | Topic::CareEnded => None,
     };
     let single = single.map(|kind| Alert { kind, text: Some(message.text.clone()) });
     let current =
@@ -121,11 +123,12 @@ fn alerts<'m>(message: &'m Notice, notified: &'m [String]) -> impl Iterator<Item
     single.into_iter().chain(current).chain(ended.map(|kind| Alert { kind, text: None }))
 }
 
-fn severity(message: &Notice) -> &'static str {
+fn severity(message: &Notice, alert: &Alert<'_>) -> &'static str {
     match message.event {
         Topic::Test => "info",
         Topic::Deletion | Topic::Restore | Topic::Key | Topic::Shortfall => "warning",
-        Topic::Failure | Topic::Recovery => "critical",
+        Topic::Care | Topic::CareEnded if !alert.kind.ends_with(URGENT) => "warning",
+        Topic::Failure | Topic::Recovery | Topic::Care | Topic::CareEnded => "critical",
     }
 }
 
@@ -137,6 +140,8 @@ fn for_alertmanager(message: &Notice, alert: &Alert<'_>, now: Timestamp) -> Valu
         (Topic::Restore, _) => ("HoldfastClusterRestored", EVENT_LASTS),
         (Topic::Key, _) => ("HoldfastNewKey", EVENT_LASTS),
         (Topic::Shortfall, _) => ("HoldfastShortfall", EVENT_LASTS),
+        (Topic::Care, Some(_)) => ("HoldfastEtcdNeedsCare", ALERT_LASTS),
+        (Topic::Care | Topic::CareEnded, _) => ("HoldfastEtcdNeedsCare", -CLOCKS_DIFFER),
         (_, Some(_)) => ("HoldfastNotProtected", ALERT_LASTS),
         (_, None) => ("HoldfastNotProtected", -CLOCKS_DIFFER),
     };
@@ -146,7 +151,7 @@ fn for_alertmanager(message: &Notice, alert: &Alert<'_>, now: Timestamp) -> Valu
         "labels": {
             "alertname": name,
             "kind": alert.kind,
-            "severity": severity(message),
+            "severity": severity(message, alert),
             "instance": message.host,
             "vault": message.vault,
         },
@@ -182,7 +187,7 @@ fn for_pagerduty(message: &Notice, alert: &Alert<'_>) -> Value {
         "payload": {
             "summary": cut(text, 1024),
             "source": message.host,
-            "severity": severity(message),
+            "severity": severity(message, alert),
             "timestamp": message.time,
             "component": message.vault,
             "class": alert.kind,

@@ -3,6 +3,7 @@
 use crate::config::Config;
 use crate::report::health::Problem;
 use crate::report::state::AgentState;
+use holdfast_vault::care::{Finding, Severity};
 use jiff::Timestamp;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -22,7 +23,12 @@ pub struct HookStatus {
     vault: String,
     snapshot: Option<Snapshot>,
     commit: Option<Commit>,
+    /// Set if the kinds are those of the class "etcd needs care": the texts of its findings.
+    pub(super) care: Option<String>,
 }
+
+/// Ends the kind of a second alert that an urgent finding raises.
+pub(super) const URGENT: &str = "-urgent";
 
 /// Why a hook is called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -54,6 +60,10 @@ pub(super) enum Topic {
     Key,
     /// The vault keeps less than its policy promises.
     Shortfall,
+    /// etcd needs a kind of care that was not reported yet.
+    Care,
+    /// It needs none any more.
+    CareEnded,
 }
 
 impl From<Event> for Topic {
@@ -151,11 +161,26 @@ impl HookStatus {
             vault: config.vault.url.clone(),
             snapshot,
             commit,
+            care: None,
         }
     }
-}
 
-impl HookStatus {
+    /// The same for the class "etcd needs care". Its state and problems stay those of the backups.
+    pub(crate) fn of_care(&self, findings: &[Finding]) -> HookStatus {
+        let (mut by_kind, mut all) = (BTreeMap::<String, String>::new(), Vec::new());
+        for found in findings.iter().filter(|found| found.severity > Severity::Unknown) {
+            let urgent = (found.severity == Severity::Urgent).then_some(URGENT);
+            for suffix in [""].into_iter().chain(urgent) {
+                let texts = by_kind.entry(format!("care-{}{suffix}", found.kind)).or_default();
+                texts.push_str(if texts.is_empty() { "" } else { ". Also: " });
+                texts.push_str(&found.to_string());
+            }
+            all.push(found.to_string());
+        }
+        let (kinds, care) = (by_kind.keys().cloned().collect(), Some(all.join(". Also: ")));
+        HookStatus { kinds, by_kind, care, has_completed_round: true, ..self.clone() }
+    }
+
     /// The state as an event; `None`: it is not known yet whether the cluster is protected.
     pub(super) fn state(&self) -> Option<Event> {
         if self.kinds.is_empty() {
@@ -195,7 +220,15 @@ fn usual_text(event: Event, status: &HookStatus) -> String {
 impl Notice {
     /// A message about this status.
     pub(super) fn of_status(event: Event, status: &HookStatus, now: Timestamp) -> Notice {
-        Message::with_text(event.into(), &usual_text(event, status), status, now)
+        let Some(texts) = &status.care else {
+            return Message::with_text(event.into(), &usual_text(event, status), status, now);
+        };
+        let (topic, text) = match event {
+            Event::Failure => (Topic::Care, format!("etcd needs care: {texts}")),
+            _ => (Topic::CareEnded, "etcd no longer needs care".to_owned()),
+        };
+        let state = if status.problems.is_empty() { "ok" } else { "failing" };
+        Message { state, ..Message::with_text(topic, &text, status, now) }
     }
 
     /// A message about an event that is no state. The status has no part in its text.

@@ -1,8 +1,10 @@
 //! The page of the manual that lists the metrics.
 
+use super::care::CareMetrics;
 use super::certificates::FileLabel;
 use super::{JobLabel, Metrics, StepLabel};
 use crate::report::http::Form;
+use holdfast_vault::care::{Finding, Severity};
 use std::time::Duration;
 
 const INTRODUCTION: &str = "# Metrics
@@ -16,7 +18,8 @@ and there is none, its timestamp is 0.
 
 /// The page, in Markdown.
 pub fn reference() -> String {
-    let (metrics, registry) = Metrics::new();
+    let (metrics, mut registry) = Metrics::new();
+    CareMetrics::register(&mut registry).show(&[Finding::new("", "", Severity::Unknown, "")], 0);
     // A metric with labels is on the page only while it has a sample.
     metrics.step("", Duration::ZERO);
     metrics.failed("", "");
@@ -48,7 +51,9 @@ pub fn reference() -> String {
 mod tests {
     #[test]
     fn every_registered_metric_is_listed() {
-        let registered = format!("{:?}", super::Metrics::new().1).matches("Descriptor").count();
+        let (_, mut registry) = super::Metrics::new();
+        super::CareMetrics::register(&mut registry);
+        let registered = format!("{registry:?}").matches("Descriptor").count();
         assert_eq!(super::reference().matches("\n- ").count(), registered);
     }
 }

@@ -14,8 +14,8 @@ use http::Uri;
 use hyper_util::rt::TokioIo;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -87,6 +87,35 @@ pub(super) fn connector(settings: &Tls) -> Result<Connector, ClientError> {
     let server_name = settings.server_name.as_ref().map(named).transpose()?;
     let tls = TlsConnector::from(Arc::new(config));
     Ok(Connector { tls, server_name, own, fault: Fault::default() })
+}
+
+/// A connection for HTTP/1, with the checks of these settings.
+pub(super) async fn connect_http1(settings: &Tls, uri: &Uri) -> io::Result<TlsStream<TcpStream>> {
+    connect_with(settings, uri, |_| ()).await
+}
+
+/// The server's certificates, also if it refuses ours before the handshake ends.
+pub(super) async fn shown_certificates(settings: &Tls, uri: &Uri) -> io::Result<Vec<Vec<u8>>> {
+    let (provider, shown) = (Arc::new(aws_lc_rs::default_provider()), Arc::new(OnceLock::new()));
+    let verifier = Arc::new(Verifier { provider, trust: ServerTrust::Recorded(shown.clone()) });
+    let record = |config: &mut ClientConfig| config.dangerous().set_certificate_verifier(verifier);
+    let connected = connect_with(settings, uri, record).await;
+    shown.get().cloned().map_or_else(|| connected.map(|_| Vec::new()), Ok)
+}
+
+async fn connect_with(
+    settings: &Tls,
+    uri: &Uri,
+    adjust: impl FnOnce(&mut ClientConfig),
+) -> io::Result<TlsStream<TcpStream>> {
+    let Connector { tls, server_name, fault, .. } =
+        connector(settings).map_err(io::Error::other)?;
+    let mut config = ClientConfig::clone(tls.config());
+    config.alpn_protocols.clear();
+    adjust(&mut config);
+    let (host, stream) = dial(uri, &fault).await?;
+    let name = server_name.map_or_else(|| host.try_into().map_err(io::Error::other), Ok)?;
+    TlsConnector::from(Arc::new(config)).connect(name, stream).await
 }
 
 fn wrong(why: impl std::fmt::Display) -> ClientError {
@@ -186,7 +215,7 @@ impl Service<Uri> for Connector {
 }
 
 /// Connects to the host of an endpoint. Returns the host as well.
-async fn dial(uri: &Uri, fault: &Fault) -> io::Result<(String, TcpStream)> {
+pub(super) async fn dial(uri: &Uri, fault: &Fault) -> io::Result<(String, TcpStream)> {
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
     let stream = TcpStream::connect((host.as_str(), uri.port_u16().unwrap_or(443))).await;
     let stream = stream.inspect_err(|_| fault.clear())?;
@@ -225,6 +254,8 @@ enum ServerTrust {
     Named,
     /// All.
     Any,
+    /// All, and they are kept here.
+    Recorded(Arc<OnceLock<Vec<Vec<u8>>>>),
 }
 
 /// Verifies a server's certificate. The signatures of the handshake are always checked.
@@ -244,6 +275,10 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let algorithms = &self.provider.signature_verification_algorithms;
+        if let ServerTrust::Recorded(shown) = &self.trust {
+            let chain = [certificate].into_iter().chain(intermediates);
+            shown.get_or_init(|| chain.map(|der| der.to_vec()).collect());
+        }
         let is_self_signed =
             || parse(certificate).is_some_and(|it| has_signed(&it, &it, algorithms));
         if matches!(self.trust, ServerTrust::Named) && !is_self_signed() {

@@ -279,7 +279,7 @@ impl TestThreads {
         self.compact(true);
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         match runtime.block_on(waiting.answer()) {
-            Some((Ok(Answer::Compacting(on_disk)), _)) => on_disk,
+            Some((Ok(Answer::Compacting(on_disk, _)), _)) => on_disk,
             _ => panic!("the compaction is not accepted"),
         }
     }
@@ -368,6 +368,8 @@ fn compaction_deletes_one_batch_then_pauses() {
     assert_eq!(on_disk.try_recv(), Err(oneshot::error::TryRecvError::Empty));
     threads.put_records(3);
     assert_eq!(threads.records(), 50 - 7 + 3, "puts continue meanwhile");
+    let mut refusal = threads.compact_physically();
+    assert_eq!(refusal.try_recv(), Err(oneshot::error::TryRecvError::Empty), "it waits too");
 }
 
 #[test]

@@ -188,8 +188,9 @@ impl Kv for Handle {
         let request = InternalRaftRequest { compaction: Some(request), ..Default::default() };
         let (answer, mut revision) = self.propose(&identity, request).await?;
         // As in upstream, only the client limits this wait: a large store takes minutes.
-        if let Answer::Compacting(on_disk) = answer {
+        if let Answer::Compacting(on_disk, refusal) = answer {
             on_disk.await.map_err(|_| Refusal::Timeout)?;
+            refusal.map_or(Ok(()), Err)?;
             revision = self.inner.store.revision();
         }
         Ok(Response::new(CompactionResponse { header: Some(self.header_at(revision)) }))

@@ -1,0 +1,73 @@
+//! Care of the running etcd: `holdfast doctor`, `holdfast reclaim`, and the same in the daemon.
+//!
+//! ```text
+//! inspector (scrape, certificates, local) → cluster ┬ diagnosis → findings
+//!                                                   └ reclaim/plan → reclaim
+//! ```
+
+mod certificates;
+mod cluster;
+mod diagnosis;
+mod inspector;
+mod local;
+pub mod reclaim;
+mod scrape;
+
+pub(crate) use cluster::{Pressure, needed_room};
+pub use inspector::Inspector;
+
+use diagnosis::Memory;
+use holdfast_vault::care::{Finding, Report};
+use holdfast_vault::clock::{Clock, SystemClock};
+use std::time::Duration;
+
+/// How long a single examination watches a disk that has been slow at some time.
+const DISK_WATCH: Duration = Duration::from_secs(10);
+
+/// Examines a cluster, once or again and again. It only reads.
+pub struct Doctor {
+    /// Asks the members.
+    pub inspector: Inspector,
+    memory: Memory,
+}
+
+impl Doctor {
+    /// Without a memory of the cluster.
+    pub fn new(inspector: Inspector) -> Doctor {
+        Doctor { inspector, memory: Memory::default() }
+    }
+
+    /// Goes on from an agent's report in the vault.
+    pub fn adopt(&mut self, stored: Report) {
+        self.memory.adopt(stored);
+    }
+
+    /// For a person, who is told also of what has not lasted yet.
+    pub async fn examine_once(&mut self, hashes: bool) -> Report {
+        let report = self.examine(false, hashes, Vec::new()).await;
+        if !self.memory.doubts_disk() {
+            return report;
+        }
+        tokio::time::sleep(DISK_WATCH).await;
+        self.examine(false, hashes, Vec::new()).await
+    }
+
+    /// For an agent, with what it has found by other means.
+    pub(crate) async fn examine_again(&mut self, known: Vec<Finding>) -> Report {
+        self.examine(true, false, known).await
+    }
+
+    /// The next change of the leader is no trouble.
+    pub(crate) fn expect_election(&mut self) {
+        self.memory.forget_term();
+    }
+
+    #[holdfast_vault::boxed(?Send)]
+    async fn examine(&mut self, is_agent: bool, hashes: bool, mut known: Vec<Finding>) -> Report {
+        let cluster = self.inspector.inspect(hashes).await;
+        let certificates = self.inspector.certificates().await;
+        let now_ms = SystemClock.now_ms();
+        known.extend(certificates.iter().filter_map(|shown| shown.finding(now_ms)));
+        self.memory.diagnose(cluster.as_ref().map_err(String::as_str), known, is_agent, now_ms)
+    }
+}

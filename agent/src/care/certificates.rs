@@ -1,0 +1,105 @@
+//! When certificates expire. Ports are asked by a new handshake, because an open connection
+//! outlasts its certificate.
+
+use crate::report::care::Kind;
+use holdfast_api::client::{ClientConfig, probe};
+use holdfast_restore::text;
+use holdfast_vault::care::{Finding, Severity};
+use std::path::Path;
+use x509_parser::pem::Pem;
+
+const LONGEST_NOTICE_MS: i64 = 30 * 86_400_000;
+/// Enough for an examination each minute.
+const SHORTEST_NOTICE_MS: i64 = 3 * 60_000;
+
+/// The certificate of a port or in a file.
+pub(super) struct Certificate {
+    place: String,
+    validity: Result<Validity, String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Validity {
+    until_ms: i64,
+    from_ms: i64,
+}
+
+fn validity(der: &[u8]) -> Option<Validity> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
+    let [from_ms, until_ms] = [parsed.validity().not_before, parsed.validity().not_after]
+        .map(|time| time.timestamp().saturating_mul(1000));
+    Some(Validity { until_ms, from_ms })
+}
+
+impl Certificate {
+    /// The first to expire in the port's chain. `role` is "client" or "peer".
+    pub(super) async fn of_port(config: &ClientConfig, role: &str, url: &str) -> Certificate {
+        let shown = tokio::time::timeout(config.connect_timeout, probe::certificates(config, url));
+        let shown = shown.await.unwrap_or_else(|late| Err(late.into()));
+        let first = shown.map(|chain| chain.iter().filter_map(|der| validity(der)).min());
+        Certificate::new(format!("the {role} port {url}"), first)
+    }
+
+    /// Of several authorities the last to expire counts: a rotation leaves the old one in the file.
+    pub(super) fn of_file(path: &Path, has_authorities: bool) -> Certificate {
+        let found = std::fs::read(path).map(zeroize::Zeroizing::new).map(|content| {
+            let blocks = Pem::iter_from_buffer(&content).map_while(Result::ok);
+            let all = blocks.filter_map(|block| validity(&block.contents));
+            if has_authorities { all.max() } else { all.min() }
+        });
+        Certificate::new(format!("the file {}", path.display()), found)
+    }
+
+    fn new(place: String, found: std::io::Result<Option<Validity>>) -> Certificate {
+        let found = found.map_err(|error| error.to_string());
+        Certificate { place, validity: found.and_then(|found| Ok(found.ok_or("it has none")?)) }
+    }
+
+    pub(super) fn finding(&self, now_ms: i64) -> Option<Finding> {
+        let found = |severity, state: &str| {
+            let text = format!("the certificate of {} {state}", self.place);
+            Kind::Certificate.finding(&self.place, severity, &text)
+        };
+        let Validity { until_ms, from_ms } = match &self.validity {
+            Ok(validity) => *validity,
+            Err(reason) => {
+                return Some(found(Severity::Unknown, &format!("was not read: {reason}")));
+            }
+        };
+        if from_ms > now_ms.saturating_add(SHORTEST_NOTICE_MS) {
+            let state = format!("is valid only from {}", text::time(from_ms));
+            return Some(
+                found(Severity::Urgent, &state).advise("compare the clocks with `date -u`"),
+            );
+        }
+        let notice_ms = LONGEST_NOTICE_MS.min((until_ms - from_ms) / 5);
+        let severity = match until_ms - now_ms {
+            left_ms if left_ms < SHORTEST_NOTICE_MS.max(notice_ms / 10) => Severity::Urgent,
+            left_ms if left_ms < notice_ms => Severity::Warning,
+            _ => return None,
+        };
+        let verb = if until_ms > now_ms { "expires" } else { "expired" };
+        Some(found(severity, &format!("{verb} {}", text::time(until_ms))).advise(
+            "renew it, with kubeadm by `kubeadm certs renew all`; see \
+             docs/runbooks/expired-certificates.md",
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_notice_is_a_fifth_of_the_lifetime_within_limits() {
+        const DAY: i64 = 86_400;
+        let severity = |lifetime: i64, left: i64| {
+            let validity = Validity { from_ms: (left - lifetime) * 1000, until_ms: left * 1000 };
+            Some(Certificate::new(String::new(), Ok(Some(validity))).finding(0)?.severity)
+        };
+        let stages = [None, Some(Severity::Warning), Some(Severity::Urgent)];
+        assert_eq!([31, 29, 2].map(|days| severity(365 * DAY, days * DAY)), stages);
+        assert_eq!([1800, 700, -1].map(|left| severity(3600, left)), stages);
+        assert_eq!([severity(70, 69), severity(DAY, 2 * DAY)], [stages[2]; 2]);
+    }
+}

@@ -1,0 +1,172 @@
+//! What the members have answered. No input or output happens here.
+
+use super::scrape::Scrape;
+use crate::etcd::member::alarmed_members;
+use holdfast_api::etcdserverpb::{Member, StatusResponse};
+use holdfast_restore::text;
+use std::collections::BTreeSet;
+
+/// The shares of the quota, in percent, from which space is a warning and is urgent.
+pub(super) const HIGH: u64 = 75;
+pub(super) const URGENT: u64 = 85;
+/// etcd's quota without `--quota-backend-bytes`.
+pub(super) const DEFAULT_QUOTA: u64 = 2 << 30;
+
+/// All members, in the order of their ids.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Cluster {
+    pub(super) members: Vec<MemberState>,
+    /// The members that differ from the majority, or without one from any other.
+    pub(super) differing: Vec<u64>,
+    /// Whether all voters have given hashes that can be compared.
+    pub(super) is_hashed: bool,
+    /// 0: none.
+    pub(super) compact_revision: i64,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct MemberState {
+    pub(super) listed: Member,
+    pub(super) status: Result<StatusResponse, String>,
+    /// Whether it has answered a linearizable read.
+    pub(super) serves: bool,
+    pub(super) metrics: Result<Scrape, String>,
+    /// `None`: it is not known. 0: there is no limit.
+    pub(super) quota: Option<u64>,
+    /// The free bytes on its disk.
+    pub(super) room: Option<u64>,
+}
+
+/// How near the fullest member is to its quota.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Pressure {
+    #[default]
+    Low,
+    High,
+    Urgent,
+    NoSpace,
+}
+
+/// The free disk space for a copy of a database, and for the WAL files meanwhile.
+pub(crate) fn needed_room(database_bytes: u64) -> u64 {
+    (database_bytes / 5).saturating_mul(6).saturating_add(128 << 20)
+}
+
+/// 0 if `whole` is 0.
+pub(super) fn percent(part: u64, whole: u64) -> u64 {
+    part.saturating_mul(100).checked_div(whole).unwrap_or(0)
+}
+
+impl MemberState {
+    pub(super) fn file_bytes(&self) -> u64 {
+        self.status.as_ref().map_or(0, |status| status.db_size.unsigned_abs())
+    }
+
+    pub(super) fn used_bytes(&self) -> u64 {
+        self.status.as_ref().map_or(0, |status| status.db_size_in_use.unsigned_abs())
+    }
+
+    /// The file's share of a known quota.
+    pub(super) fn percent(&self) -> u64 {
+        percent(self.file_bytes(), self.quota.unwrap_or(0))
+    }
+
+    pub(super) fn leader(&self) -> u64 {
+        self.status.as_ref().map_or(0, |status| status.leader)
+    }
+
+    /// Whether it serves no client while it defragments, as upstream's etcd.
+    pub(super) fn blocks(&self) -> bool {
+        !self.metrics.as_ref().is_ok_and(|metrics| metrics.is_bundled)
+    }
+
+    /// Why it does not count for the quorum.
+    pub(super) fn silence(&self) -> Option<String> {
+        match &self.status {
+            Err(reason) => Some(format!("{self} does not answer: {reason}")),
+            Ok(status) if status.leader == 0 => Some(format!("{self} has no leader")),
+            Ok(_) => (!self.serves).then(|| format!("{self} answers no linearizable read")),
+        }
+    }
+}
+
+impl std::fmt::Display for MemberState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match (self.listed.id, self.listed.name.as_bytes()) {
+            (id, []) => write!(f, "member {id:x}"),
+            (id, name) => write!(f, "member {} ({id:x})", text::printable(name)),
+        }
+    }
+}
+
+impl Cluster {
+    pub(super) fn voters(&self) -> impl Iterator<Item = &MemberState> {
+        self.members.iter().filter(|member| !member.listed.is_learner)
+    }
+
+    pub(super) fn get(&self, id: u64) -> Option<&MemberState> {
+        self.members.iter().find(|member| member.listed.id == id)
+    }
+
+    /// These members, for a sentence. They may have been removed.
+    pub(super) fn names(&self, ids: impl IntoIterator<Item = u64>) -> String {
+        let name = |id| self.get(id).map_or_else(|| format!("member {id:x}"), ToString::to_string);
+        Vec::from_iter(ids.into_iter().map(name)).join(", ")
+    }
+
+    pub(super) fn statuses(&self) -> impl Iterator<Item = &StatusResponse> {
+        self.members.iter().flat_map(|member| &member.status)
+    }
+
+    /// The members with this alarm. A member that is cut off may remember one that has ended.
+    pub(super) fn alarmed(&self, alarm: &'static str) -> BTreeSet<u64> {
+        let has_leader = self.statuses().any(|status| status.leader != 0);
+        let current = self.statuses().filter(|status| status.leader != 0 || !has_leader);
+        current.flat_map(|status| alarmed_members(&status.errors, alarm)).collect()
+    }
+
+    pub(super) fn revision(&self) -> i64 {
+        self.statuses().filter_map(|status| Some(status.header?.revision)).max().unwrap_or(0)
+    }
+
+    pub(super) fn fullest(&self) -> Option<&MemberState> {
+        let answering = self.members.iter().filter(|member| member.status.is_ok());
+        answering.max_by_key(|member| (member.percent(), member.file_bytes()))
+    }
+
+    pub(super) fn pressure(&self) -> Pressure {
+        match self.fullest().map_or(0, MemberState::percent) {
+            _ if !self.alarmed("NOSPACE").is_empty() => Pressure::NoSpace,
+            URGENT.. => Pressure::Urgent,
+            HIGH.. => Pressure::High,
+            _ => Pressure::Low,
+        }
+    }
+}
+
+#[cfg(test)]
+impl Cluster {
+    /// Three sound members with a quota of 1000 MiB. The sizes are in MiB.
+    pub(super) fn example(file: i64, used: i64) -> Cluster {
+        let member = |id| MemberState {
+            listed: Member { id, name: format!("m{id}"), ..Member::default() },
+            status: Ok(StatusResponse {
+                leader: 1,
+                version: "3.6.16".to_owned(),
+                db_size: file << 20,
+                db_size_in_use: used << 20,
+                ..StatusResponse::default()
+            }),
+            serves: true,
+            metrics: Ok(Scrape::default()),
+            quota: Some(1000 << 20),
+            room: Some(u64::MAX),
+        };
+        Cluster { members: (1..=3).map(member).collect(), ..Cluster::default() }
+    }
+
+    pub(super) fn with(mut self, change: impl Fn(&mut StatusResponse)) -> Cluster {
+        self.members.iter_mut().flat_map(|member| &mut member.status).for_each(change);
+        self
+    }
+}

@@ -1,0 +1,96 @@
+use super::*;
+use holdfast_api::etcdserverpb::ResponseHeader;
+
+/// The minutes at which an agent's findings change, each with the findings.
+fn changes(minutes: i64, at: impl Fn(i64) -> Option<Cluster>) -> Vec<(i64, String)> {
+    let (mut memory, mut all) = (Memory::default(), vec![(0, String::new())]);
+    for minute in 0..minutes {
+        let (cluster, now_ms) = (at(minute), 100 * DAY_MS + minute * MINUTE_MS);
+        let report = memory.diagnose(cluster.as_ref().ok_or("down"), Vec::new(), true, now_ms);
+        assert!(report.samples.len() < 200);
+        let names = report.needs().map(|found| format!("{} {}", found.severity.name(), found.kind));
+        all.push((minute, Vec::from_iter(names).join(", ")));
+    }
+    all.dedup_by(|later, earlier| later.1 == earlier.1);
+    all.split_off(1)
+}
+
+fn expected<const N: usize>(changes: [(i64, &str); N]) -> Vec<(i64, String)> {
+    changes.map(|(minute, text)| (minute, text.to_owned())).into()
+}
+
+/// Each cycle of so many minutes writes 300 MiB of history.
+fn compacting(minute: i64, cycle: i64, live: i64) -> Cluster {
+    let used = live + minute % cycle * 300 / cycle;
+    Cluster { compact_revision: 1 + minute / cycle, ..Cluster::example(700, used) }
+}
+
+#[test]
+fn compaction_cycles_and_one_import_are_no_trend() {
+    for cycle in [5, 20, 60, 300, 1440] {
+        let live = |minute| if minute < 7000 { 100 } else { 350 };
+        let found = changes(8 * 1440, |minute| Some(compacting(minute, cycle, live(minute))));
+        assert_eq!(found, [], "{cycle}");
+    }
+}
+
+#[test]
+fn growth_beneath_the_cycles_is_a_warning_and_then_urgent() {
+    let found = changes(3990, |minute| Some(compacting(minute, 5, minute / 4)));
+    let [(warned, _), (urged, text)] = &found[..] else { panic!("{found:?}") };
+    assert!(
+        *warned < 1600 && (3600..3800).contains(urged) && text == "urgent forecast",
+        "{found:?}"
+    );
+}
+
+#[test]
+fn only_a_lasting_silence_counts_and_ends_no_other_finding() {
+    let found = changes(30, |minute| {
+        let mut cluster = Cluster::example(if minute < 25 { 760 } else { 10 }, 10);
+        cluster.members[1].serves = !(1..5).contains(&minute);
+        (!(10..20).contains(&minute)).then_some(cluster)
+    });
+    let both = "urgent members, warning space";
+    assert_eq!(
+        found,
+        expected([(0, "warning space"), (15, both), (20, "warning space"), (25, "")])
+    );
+}
+
+#[test]
+fn a_learner_and_an_even_count_get_their_time() {
+    let found = changes(70, |_| {
+        let mut cluster = Cluster::example(10, 10);
+        cluster.members[2].listed.is_learner = true;
+        Some(cluster)
+    });
+    assert_eq!(found, expected([(5, "warning members"), (60, "warning members, warning members")]));
+}
+
+#[test]
+fn a_stall_shows_after_millions_of_fast_fsyncs_and_so_does_the_fourth_election() {
+    let found = changes(120, |minute| {
+        let minute = minute.unsigned_abs();
+        let mut cluster =
+            Cluster::example(10, 10).with(|one| one.raft_term = minute.clamp(40, 44) * 9);
+        let metrics = cluster.members[0].metrics.as_mut().unwrap();
+        metrics.fsyncs = 9_000_000 + minute * 3000;
+        metrics.slow_fsyncs = 50 + minute + if minute < 10 { 0 } else { 10 };
+        Some(cluster)
+    });
+    assert_eq!(
+        found,
+        expected([(10, "warning disk"), (25, ""), (44, "warning elections"), (101, "")])
+    );
+}
+
+#[test]
+fn a_day_without_a_compaction_counts_until_the_next_one() {
+    let found = changes(1700, |minute| {
+        let header = Some(ResponseHeader { revision: 900, ..ResponseHeader::default() });
+        let cluster = Cluster::example(600, 600).with(|status| status.header = header);
+        Some(Cluster { compact_revision: 1 + minute / 1600, ..cluster })
+    });
+    assert_eq!(found, expected([(1500, "warning compaction"), (1600, "")]));
+}

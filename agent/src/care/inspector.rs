@@ -1,0 +1,234 @@
+//! Asks all members, which it takes from MemberList. It adds nothing to etcd's raft log but its
+//! logins, so it keeps its connections while they work.
+
+use super::certificates::Certificate;
+use super::cluster::{Cluster, DEFAULT_QUOTA, MemberState, Pressure, percent};
+use super::local::Local;
+use super::scrape::Scrape;
+use crate::config::{CareConfig, Config, EtcdConfig};
+use crate::etcd::continuity::compact_revision;
+use crate::etcd::voters::{self, Voter, Voters};
+use crate::etcd::{survey, vote};
+use futures::future::join_all;
+use holdfast_api::client::{Client, Member, probe};
+use holdfast_api::etcdserverpb::{self as proto, MemberListRequest, StatusRequest, StatusResponse};
+use holdfast_restore::control_plane::files::Disk;
+use holdfast_restore::recover::client_urls;
+use holdfast_vault::agents::AgentRecord;
+use holdfast_vault::care::Room;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::time::Duration;
+
+/// The most ports whose certificates are read.
+const MAX_PORTS: usize = 64;
+
+/// The connections to a cluster.
+pub struct Inspector {
+    pub(super) etcd: EtcdConfig,
+    care: CareConfig,
+    disk: Disk,
+    client: Option<Client>,
+    pub(super) reached: BTreeMap<u64, Member>,
+    /// What the agents of other machines have measured.
+    rooms: Vec<Room>,
+    /// The last answers.
+    last: Cluster,
+}
+
+impl Inspector {
+    /// `config` tells where the node's files are.
+    pub fn new(etcd: EtcdConfig, care: CareConfig, config: Option<&Config>) -> Inspector {
+        let disk = config.map_or_else(Disk::own, Config::node_disk);
+        let (client, reached, rooms, last) = Default::default();
+        Inspector { etcd, care, disk, client, reached, rooms, last }
+    }
+
+    /// Takes the room on the members' disks from the agents that are not overdue.
+    pub fn learn_rooms(&mut self, records: &[AgentRecord], now_ms: i64) {
+        let contents = records.iter().flat_map(|record| &record.content);
+        let running = contents.filter(|record| !record.has_stopped && now_ms < record.overdue_ms);
+        self.rooms = running.filter_map(Room::of).collect();
+    }
+
+    fn timeout(&self) -> Duration {
+        self.etcd.request_timeout.max(self.etcd.dial_timeout)
+    }
+
+    async fn within<T, E: Display>(
+        &self,
+        call: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, String> {
+        let answer = tokio::time::timeout(self.timeout(), call).await;
+        let answer = answer.map_err(|_| format!("no answer within {:?}", self.timeout()))?;
+        answer.map_err(|error| error.to_string())
+    }
+
+    /// The status of a configured endpoint, and the members that it knows.
+    async fn list(&mut self) -> Result<(Client, StatusResponse, Vec<proto::Member>), String> {
+        let client = self.client.take().map_or_else(|| survey::connect(&self.etcd), Ok);
+        let client = client.map_err(|error| error.to_string())?;
+        let status = client.check("Status", client.maintenance().status(StatusRequest {}).await);
+        let status = status.map_err(|error| error.to_string())?;
+        let listed = client.cluster().member_list(MemberListRequest { linearizable: false }).await;
+        let mut listed = client.check("MemberList", listed).map_err(|error| error.to_string())?;
+        listed.members.sort_by_key(|member| member.id);
+        self.client = Some(client.clone());
+        Ok((client, status, listed.members))
+    }
+
+    async fn local(&self, listed: Vec<proto::Member>, asked: &StatusResponse) -> Local {
+        let (disk, data_dir) = (self.disk.clone(), self.care.data_dir.clone());
+        let asked = asked.header.unwrap_or_default().member_id;
+        let find = move || Local::find(&disk, data_dir, &listed, asked);
+        self.within(tokio::task::spawn_blocking(find)).await.unwrap_or_default()
+    }
+
+    /// The room of this machine's member, and the size of a database. Asks no other member.
+    pub(crate) async fn own_room(&mut self) -> Option<(Room, u64)> {
+        let (_, status, listed) = self.list().await.ok()?;
+        Some((self.local(listed, &status).await.room?, status.db_size.unsigned_abs()))
+    }
+
+    /// Asks only for the statuses again, which is cheap. `true`: the space or an alarm has changed.
+    pub(crate) async fn has_news(&mut self) -> bool {
+        let gist = |cluster: &Cluster| (cluster.pressure(), cluster.alarmed("CORRUPT"));
+        let before = gist(&self.last);
+        let ask = async |id| self.within(self.reached.get(&id)?.status()).await.ok();
+        let answers = join_all(self.last.members.iter().map(|member| ask(member.listed.id))).await;
+        for (member, answer) in self.last.members.iter_mut().zip(answers) {
+            member.status = answer.ok_or_else(String::new);
+        }
+        gist(&self.last) != before
+    }
+
+    /// By the last answers.
+    pub(crate) fn pressure(&self) -> Pressure {
+        self.last.pressure()
+    }
+
+    /// By the last answers.
+    pub(crate) fn revision(&self) -> i64 {
+        self.last.revision()
+    }
+
+    /// Asks everything. With `hashes`, upstream's members block their writes in turn.
+    #[holdfast_vault::boxed(?Send)]
+    pub(super) async fn inspect(&mut self, hashes: bool) -> Result<Cluster, String> {
+        let (client, asked, listed) = self.list().await?;
+        let local = self.local(listed.clone(), &asked).await;
+        let cluster_id = asked.header.unwrap_or_default().cluster_id;
+        let asking = listed.into_iter().map(|member| self.ask(&client, member, cluster_id, &local));
+        let (members, reached): (_, Vec<_>) = join_all(asking).await.into_iter().unzip();
+        self.reached = reached.into_iter().flatten().collect();
+        let mut cluster = Cluster { members, ..Cluster::default() };
+        if cluster.pressure() == Pressure::NoSpace {
+            // The alarm confirms the default.
+            for member in &mut cluster.members {
+                let is_near = (95..110).contains(&percent(member.file_bytes(), DEFAULT_QUOTA));
+                member.quota = member.quota.or(is_near.then_some(DEFAULT_QUOTA));
+            }
+        }
+        self.compare(&mut cluster, hashes).await;
+        let serving = cluster.voters().find(|member| member.serves).map(|one| one.listed.id);
+        let known = Some(self.last.compact_revision).filter(|known| *known <= cluster.revision());
+        cluster.compact_revision = known.unwrap_or(0);
+        if let Some(member) = serving.and_then(|id| self.reached.get(&id)) {
+            let search = compact_revision(member, cluster.compact_revision, cluster.revision());
+            cluster.compact_revision =
+                self.within(search).await.unwrap_or(cluster.compact_revision);
+        } else if asked.leader != 0
+            && cluster.alarmed("CORRUPT").is_empty()
+            && let Some(refusal) = client.serving().await.err().filter(|why| !why.is_temporary())
+        {
+            return Err(refusal.to_string());
+        }
+        self.last = cluster.clone();
+        Ok(cluster)
+    }
+
+    async fn ask(
+        &self,
+        client: &Client,
+        listed: proto::Member,
+        cluster_id: u64,
+        local: &Local,
+    ) -> (MemberState, Option<(u64, Member)>) {
+        let id = listed.id;
+        let reaching = async {
+            if let Some(known) = self.reached.get(&id)
+                && let Ok(status) = known.status().await
+                && status
+                    .header
+                    .is_some_and(|own| (own.cluster_id, own.member_id) == (cluster_id, id))
+            {
+                return Ok((known.clone(), status));
+            }
+            if listed.name.is_empty() {
+                return Err("it was added, but has never started".to_owned());
+            }
+            voters::reach(&self.etcd, client, &listed, cluster_id, None).await
+        };
+        let (member, status, metrics) = match self.within(reaching).await {
+            Ok((member, status)) => {
+                (Some(member.clone()), Ok(status), self.scrape(&member, id).await)
+            }
+            Err(reason) => (None, Err(reason), Err("it does not answer".to_owned())),
+        };
+        let told = status.as_ref().map_or(0, |status| status.db_size_quota);
+        let quota = (told != 0).then(|| told.max(0).unsigned_abs());
+        let quota = quota.or(metrics.as_ref().ok().and_then(|metrics| metrics.quota));
+        let quota = quota.or(self.care.quota.map(|size| size.bytes())).or(local.quota);
+        let room = local.room.iter().chain(&self.rooms).find(|room| room.member == id);
+        let room = room.map(|room| room.free_bytes);
+        (MemberState { listed, status, serves: false, metrics, quota, room }, Some(id).zip(member))
+    }
+
+    async fn scrape(&self, member: &Member, id: u64) -> Result<Scrape, String> {
+        let config = survey::client_config(&self.etcd).map_err(|error| error.to_string())?;
+        let page = self.within(probe::metrics(&config, member.endpoint())).await;
+        let found = page.and_then(|page| Ok(Scrape::parse(&page, id).ok_or("not this member's")?));
+        found.map_err(|reason| format!("{}/metrics: {reason}", member.endpoint()))
+    }
+
+    async fn compare(&self, cluster: &mut Cluster, hashes: bool) {
+        let voter = |state: &MemberState| {
+            let (id, leader) = (state.listed.id, state.leader());
+            let member = self.reached.get(&id).filter(|_| leader != 0)?.clone();
+            Some(Voter { id, is_leader: id == leader, member })
+        };
+        let ids = cluster.voters().map(|member| member.listed.id).collect();
+        let voters = Voters::new(ids, cluster.voters().filter_map(voter).collect(), self.timeout());
+        let ballots = if hashes { voters.vote().await } else { voters.read_in_passes(2).await };
+        for member in &mut cluster.members {
+            member.serves = ballots.iter().any(|ballot| ballot.id == member.listed.id);
+        }
+        let differing =
+            |one: &vote::Ballot| ballots.iter().filter(|other| one.differs(other)).count();
+        let most = ballots.iter().map(differing).max().filter(|most| *most > 0);
+        cluster.differing =
+            ballots.iter().filter(|one| Some(differing(one)) == most).map(|one| one.id).collect();
+        cluster.is_hashed = vote::majority(&ballots, 0).len() == voters.ids.len();
+    }
+
+    /// Those of all ports and of the client's files. If no member answers, they may tell why.
+    #[holdfast_vault::boxed(?Send)]
+    pub(super) async fn certificates(&self) -> Vec<Certificate> {
+        let Ok(config) = survey::client_config(&self.etcd) else { return Vec::new() };
+        let mut ports = BTreeSet::new();
+        for MemberState { listed, .. } in &self.last.members {
+            let reached = self.reached.get(&listed.id).map(|member| member.endpoint().to_owned());
+            ports.extend(reached.or_else(|| client_urls(listed).pop()).map(|url| ("client", url)));
+            ports.extend(listed.peer_urls.iter().map(|url| ("peer", url.clone())));
+        }
+        for client in survey::connect(&self.etcd).iter().filter(|_| self.client.is_none()) {
+            ports.extend(client.members().iter().map(|one| ("client", one.endpoint().to_owned())));
+        }
+        let ports = ports.iter().filter(|(_, url)| url.starts_with("https://")).take(MAX_PORTS);
+        let mut all =
+            join_all(ports.map(|(role, url)| Certificate::of_port(&config, role, url))).await;
+        all.extend(self.etcd.cert_file.as_deref().map(|path| Certificate::of_file(path, false)));
+        all.extend(self.etcd.ca_file.as_deref().map(|path| Certificate::of_file(path, true)));
+        all
+    }
+}

@@ -1,0 +1,164 @@
+//! Examines etcd each minute, and its space more often. The result goes out with the status, so it
+//! costs no request to the store while the findings stay the same.
+
+use super::reclaim::{self, ReclaimLink};
+use crate::care::reclaim::Error;
+use crate::care::{Doctor, Inspector, needed_room};
+use crate::config::CareConfig;
+use crate::context::Context;
+use crate::log::{LogLink, Role};
+use crate::report::care::Kind;
+use crate::report::hooks;
+use holdfast_restore::point::Points;
+use holdfast_restore::usage::{Row, Tally, Usage};
+use holdfast_vault::care::{Finding, Report, Severity};
+use holdfast_vault::clock::{Clock, SystemClock};
+use std::cmp::Reverse;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
+
+/// How long the rows of `top` may delay a notification, and the log may delay them.
+const TOP_TIMEOUT: Duration = Duration::from_secs(20);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+struct Examiner<'a> {
+    context: &'a Context,
+    doctor: Doctor,
+    /// The findings about space, and what filled etcd when they were new.
+    top: (Vec<String>, String),
+}
+
+/// Never ends.
+pub(super) async fn watch(context: &Context, link: &LogLink, care: &CareConfig) {
+    let reclaiming = ReclaimLink::default();
+    tokio::join!(
+        examine(context, link, care, &reclaiming),
+        reclaim::serve(context, link, care, &reclaiming)
+    );
+}
+
+/// For a single backup, whose status would otherwise say nothing of etcd.
+#[holdfast_vault::boxed(?Send)]
+pub(super) async fn examine_once(context: &Context) {
+    let care = CareConfig::of(&context.config).unwrap_or_default();
+    Examiner::new(context, &care).examine(&LogLink::default(), None).await;
+}
+
+#[holdfast_vault::boxed(?Send)]
+async fn examine(context: &Context, link: &LogLink, care: &CareConfig, reclaiming: &ReclaimLink) {
+    let (timings, began) = (context.config.timings, Instant::now());
+    let is_electing = || context.config.revision_log.is_some() && link.role() == Role::Undecided;
+    while (is_electing() || !context.shared.lock().has_looked)
+        && began.elapsed() < timings.chain_poll
+    {
+        sleep(Duration::from_millis(200)).await;
+    }
+    let (mut examiner, mut due) = (Examiner::new(context, care), Instant::now());
+    loop {
+        let is_due = due <= Instant::now();
+        if is_due {
+            due = Instant::now() + timings.findings_poll;
+            examiner.measure_room().await;
+        }
+        // Only the agent that has told its hooks of a finding can tell them of its end.
+        if link.role() == Role::Standby && !hooks::has_open_care(&context.shared) {
+            if context.shared.lock().care.take().is_some() {
+                examiner = Examiner::new(context, care);
+            }
+        } else if is_due
+            || reclaiming.has_ended.get()
+            || context.shared.lock().care.is_none()
+            || examiner.doctor.inspector.has_news().await
+        {
+            if reclaiming.has_ended.take() || reclaiming.is_running.get() {
+                examiner.doctor.expect_election();
+            }
+            let failure = reclaiming.failure.borrow().clone();
+            examiner.examine(link, failure).await;
+        }
+        let inspector = &examiner.doctor.inspector;
+        reclaiming.seen.send_replace((inspector.pressure(), inspector.revision()));
+        sleep(timings.chain_poll / 3).await;
+    }
+}
+
+impl<'a> Examiner<'a> {
+    fn new(context: &'a Context, care: &CareConfig) -> Examiner<'a> {
+        let inspector =
+            Inspector::new(context.config.etcd.clone(), care.clone(), Some(&context.config));
+        Examiner { context, doctor: Doctor::new(inspector), top: Default::default() }
+    }
+
+    /// A new figure is stored only while the room is scarce.
+    async fn measure_room(&mut self) {
+        let Some((room, file_bytes)) = self.doctor.inspector.own_room().await else { return };
+        let known = &mut self.context.shared.lock().room;
+        let is_alike = known.is_some_and(|known| {
+            let least = known.free_bytes.min(room.free_bytes);
+            let is_near = known.free_bytes.abs_diff(room.free_bytes) <= least / 10;
+            known.member == room.member && (is_near || least / 2 > needed_room(file_bytes))
+        });
+        if !is_alike {
+            *known = Some(room);
+        }
+    }
+
+    async fn examine(&mut self, link: &LogLink, failure: Option<Finding>) {
+        let outvoted = Vec::from_iter(self.context.outvoted().iter().filter_map(|one| one.alarm()));
+        let mut known = Vec::from_iter(failure);
+        known.extend(
+            outvoted.first().map(|text| Kind::Divergence.finding("hash", Severity::Urgent, text)),
+        );
+        {
+            let current = self.context.shared.lock();
+            let evidence = &current.seen.evidence;
+            self.doctor.adopt(evidence.status.as_ref().and_then(Report::of).unwrap_or_default());
+            self.doctor.inspector.learn_rooms(&evidence.records, SystemClock.now_ms());
+            known.extend(current.not_compared.as_ref().map(|reason| {
+                let text = format!("whether the last backup has the majority's data: {reason}");
+                Kind::Divergence.finding("backup", Severity::Unknown, &text)
+            }));
+        }
+        let mut report = self.doctor.examine_again(known).await;
+        self.add_top(link, &mut report).await;
+        let mut current = self.context.shared.lock();
+        let before = current.care.as_ref().map(Report::ids).unwrap_or_default();
+        for new in report.needs().filter(|found| !before.contains(&found.id())) {
+            tracing::warn!(finding = %new, "etcd needs care.");
+        }
+        current.care = Some(report);
+        self.context.shared.changed.notify_one();
+    }
+
+    /// Says in the first finding about space what fills etcd.
+    async fn add_top(&mut self, link: &LogLink, report: &mut Report) {
+        let is_space = |found: &&Finding| Kind::Space.has(found) || Kind::Forecast.has(found);
+        let ids = Vec::from_iter(report.needs().filter(is_space).map(Finding::id));
+        if ids != self.top.0 && !ids.is_empty() {
+            if link.role() == Role::Active {
+                let _ = timeout(FLUSH_TIMEOUT, link.flush(self.doctor.inspector.revision())).await;
+            }
+            let rows = timeout(TOP_TIMEOUT, top(self.context)).await;
+            self.top.1 = rows.ok().and_then(Result::ok).unwrap_or_default();
+        }
+        if let Some(first) = report.findings.iter_mut().find(|found| ids.contains(&found.id())) {
+            first.text.push_str(&self.top.1);
+        }
+        self.top.0 = ids;
+    }
+}
+
+#[holdfast_vault::boxed(?Send)]
+async fn top(context: &Context) -> Result<String, Error> {
+    let vault = context.open_vault().await?;
+    let points = Points::find(vault.chain()).await?;
+    let newest = points.newest().await?;
+    let mut usage =
+        Usage::read(vault.chain(), &points, &newest, 3_600_000, Tally::default()).await?;
+    if usage.history_bytes > usage.live_bytes {
+        usage.resources.sort_by_key(|row| Reverse(row.written_bytes));
+    }
+    let rows = Vec::from_iter(usage.resources.iter().take(3).map(Row::summary));
+    rows.first().ok_or("the backup has no keys")?;
+    Ok(format!("; at revision {}, most went to {}", usage.revision, rows.join(", ")))
+}

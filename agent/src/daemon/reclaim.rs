@@ -1,0 +1,132 @@
+//! Runs `reclaim` by `care.reclaim` and `care.onNoSpace`. A failure is a finding of its own.
+
+use super::socket::{self, Answer, Request};
+use crate::care::reclaim::{Backup, Error, Reclaim};
+use crate::care::{Inspector, Pressure};
+use crate::config::CareConfig;
+use crate::context::Context;
+use crate::log::{LogLink, Role};
+use crate::report::care::Kind;
+use holdfast_vault::agents;
+use holdfast_vault::care::{Finding, Severity};
+use jiff::Timestamp;
+use std::cell::{Cell, RefCell};
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+
+/// The least time between two runs while etcd accepts writes.
+const HOURLY: Duration = Duration::from_secs(3600);
+/// The longest pause after failures during NOSPACE. Each attempt reads the whole database.
+const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+/// How long a failure is shown while etcd has space.
+const SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
+
+/// What the examination and the runs tell each other.
+#[derive(Default)]
+pub(super) struct ReclaimLink {
+    /// With etcd's revision.
+    pub(super) seen: watch::Sender<(Pressure, i64)>,
+    pub(super) is_running: Cell<bool>,
+    pub(super) has_ended: Cell<bool>,
+    pub(super) failure: RefCell<Option<Finding>>,
+}
+
+struct LastRun {
+    ended: Instant,
+    seen: (Pressure, i64),
+    /// The time until the next one during NOSPACE.
+    pause: Duration,
+}
+
+impl LastRun {
+    fn pause_at(&self, seen: (Pressure, i64)) -> Duration {
+        match seen.0 {
+            // Deletions may have made room.
+            Pressure::NoSpace if seen != self.seen => self.pause.min(LONGEST_PAUSE / 10),
+            Pressure::NoSpace => self.pause,
+            _ => HOURLY,
+        }
+    }
+}
+
+/// Never ends.
+#[holdfast_vault::boxed(?Send)]
+pub(super) async fn serve(context: &Context, link: &LogLink, care: &CareConfig, own: &ReclaimLink) {
+    let (config, mut seen) = (&context.config, own.seen.subscribe());
+    let schedule = care.reclaim.as_ref().map(|line| line.schedule(&config.schedule.time_zone));
+    let (mut looked, mut last) = (Timestamp::now(), None::<LastRun>);
+    while seen.changed().await.is_ok() {
+        let now @ (pressure, _) = *seen.borrow_and_update();
+        let before = std::mem::replace(&mut looked, Timestamp::now());
+        let tick = schedule.as_ref().and_then(|schedule| schedule.next_after(before));
+        if let Some(last) = &mut last
+            && (pressure < last.seen.0 || last.ended.elapsed() > SHOWN_FOR)
+            && own.failure.take().is_some()
+        {
+            last.pause = Duration::ZERO;
+            own.has_ended.set(true);
+        }
+        let lacks_space = care.on_no_space == Some(true)
+            && pressure >= Pressure::Urgent
+            // Otherwise the pressure is from before the last run.
+            && !own.has_ended.get()
+            && last.as_ref().is_none_or(|last| last.ended.elapsed() >= last.pause_at(now));
+        let is_due = lacks_space || tick.is_some_and(|tick| tick <= looked);
+        if !is_due || link.role() == Role::Standby || link.is_outsider() {
+            continue;
+        }
+        own.is_running.set(true);
+        let result = run(context, care, pressure).await;
+        let (mut pause, first) =
+            (last.map_or(Duration::ZERO, |last| last.pause), config.timings.chain_poll / 3);
+        pause =
+            if result.is_ok() { Duration::ZERO } else { (pause * 2).clamp(first, LONGEST_PAUSE) };
+        own.failure.replace(report(context, result, pressure));
+        own.is_running.set(false);
+        own.has_ended.set(true);
+        last = Some(LastRun { ended: Instant::now(), seen: now, pause });
+        seen.mark_unchanged();
+    }
+}
+
+fn report(context: &Context, result: Result<String, Error>, pressure: Pressure) -> Option<Finding> {
+    match result {
+        Ok(summary) => {
+            tracing::info!(summary, "Reclaimed space.");
+            context.metrics.done("reclaim");
+            None
+        }
+        Err(error) => {
+            tracing::error!(%error, "Cannot reclaim space.");
+            context.metrics.failed("reclaim", "etcd");
+            let severity =
+                if pressure >= Pressure::Urgent { Severity::Urgent } else { Severity::Warning };
+            let text = format!("the agent cannot reclaim space: {error}");
+            Some(Kind::Reclaim.finding("", severity, &text).advise("run `holdfast reclaim`"))
+        }
+    }
+}
+
+#[holdfast_vault::boxed(?Send)]
+async fn run(context: &Context, care: &CareConfig, pressure: Pressure) -> Result<String, Error> {
+    let config = &*context.config;
+    let vault =
+        context.open_vault().await.map_err(|error| format!("it needs a backup first: {error}"))?;
+    let mut inspector = Inspector::new(config.etcd.clone(), care.clone(), Some(config));
+    inspector.learn_rooms(&agents::read(vault.access()).await?, Timestamp::now().as_millisecond());
+    let say = |step: String| tracing::info!(step, "Reclaiming space.");
+    let mut reclaim = Reclaim::new(inspector, config.spool_directory().to_owned(), &say);
+    let plan = reclaim.plan().await?;
+    if let Some(risk) = plan.risks.first().filter(|_| pressure != Pressure::NoSpace) {
+        return Err(risk.clone().into());
+    }
+    let round = async {
+        let request = Request::Round { vault: config.vault.url.clone(), take_over: false };
+        match socket::ask(&config.state_directory, &request).await? {
+            Answer::Round(summary) => Ok((*summary).into()),
+            Answer::Failed(reason) | Answer::Refused(reason) => Err(reason.into()),
+            _ => Err("the agent took no backup".into()),
+        }
+    };
+    reclaim.run(&plan, Some(Backup::new(config, vault, round)?)).await
+}

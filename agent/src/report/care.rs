@@ -1,0 +1,49 @@
+//! "etcd needs care": a class of its own, which fails neither `/healthz` nor the heartbeat.
+
+use super::shared::CurrentState;
+use holdfast_policies::health::{Check, Outcome};
+use holdfast_vault::care::{Finding, Severity};
+
+/// What a finding is about.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Kind {
+    Alarm,
+    Space,
+    Forecast,
+    Compaction,
+    Room,
+    Members,
+    Divergence,
+    Certificate,
+    Disk,
+    Elections,
+    Reclaim,
+}
+
+impl Kind {
+    /// Its name in the vault, in metrics and in alerts.
+    fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+
+    pub(crate) fn finding(self, subject: &str, severity: Severity, text: &str) -> Finding {
+        Finding::new(&self.name(), subject, severity, text)
+    }
+
+    pub(crate) fn has(self, found: &Finding) -> bool {
+        found.kind == self.name()
+    }
+}
+
+impl CurrentState {
+    /// The last examination's findings, and the stored certificates of the control plane that
+    /// expire. `None`: this agent does not examine etcd.
+    pub(crate) fn care_findings(&self) -> Option<Vec<Finding>> {
+        let stored = self.state.learned.iter();
+        let stored = stored
+            .filter(|seen| (seen.check, seen.outcome) == (Check::Certificates, Outcome::Failed));
+        let stored =
+            stored.map(|seen| Kind::Certificate.finding("stored", Severity::Warning, &seen.text));
+        Some(self.care.as_ref()?.findings.iter().cloned().chain(stored).collect())
+    }
+}

@@ -1,0 +1,97 @@
+//! `holdfast reclaim`: gives etcd's space back, and ends the alarm NOSPACE.
+
+use super::access::{CredentialsArgument, connect};
+use super::care::{ClusterArguments, Target};
+use super::recover::confirm;
+use super::{now_ms, runtime};
+use anyhow::{Context, anyhow};
+use clap::Args;
+use holdfast_agent::care::reclaim::{Backup, Error, Plan, Reclaim};
+use holdfast_agent::daemon::run::once;
+use holdfast_agent::report::state::Lock;
+use holdfast_agent::snapshot::RoundReport;
+use holdfast_agent::{Config, Outcome, Parts, vaults};
+use holdfast_vault::agents;
+use std::process::ExitCode;
+
+/// Arguments of `holdfast reclaim`.
+#[derive(Args)]
+#[command(after_help = "It deletes no key. Exit code 1: a step has failed, or etcd is still full.")]
+pub(crate) struct ReclaimArguments {
+    /// Print the plan and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask
+    #[arg(short, long)]
+    yes: bool,
+    /// Do without the configured vault. The history that is compacted is then lost
+    #[arg(long)]
+    no_backup: bool,
+    #[command(flatten)]
+    credentials: CredentialsArgument,
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+pub(crate) fn run(arguments: &ReclaimArguments) -> anyhow::Result<ExitCode> {
+    let Target { mut inspector, mut config, .. } = arguments.cluster.resolve()?;
+    let spool = config.as_ref().map(|config| config.spool_directory().to_owned());
+    let spool = spool.filter(|path| path.is_dir()).unwrap_or_else(std::env::temp_dir);
+    config.take_if(|_| arguments.no_backup);
+    if let Some(vault) = config.as_mut().map(|config| &mut config.vault) {
+        vault.credentials = arguments.credentials.or(vault.credentials.clone())?;
+    }
+    runtime()?.block_on(async {
+        let mut backup = None;
+        if let Some(config) = &config {
+            let vault = vaults::open(config, &connect(), None).await;
+            let vault = vault.context("cannot take a backup first (--no-backup does without)")?;
+            inspector.learn_rooms(&agents::read(vault.access()).await?, now_ms());
+            backup = Some(Backup::new(config, vault, round(config)).map_err(|why| anyhow!(why))?);
+        }
+        let mut reclaim = Reclaim::new(inspector, spool, &|step| outln!("{step}"));
+        let plan = reclaim.plan().await.map_err(|why| anyhow!("nothing was changed: {why}"))?;
+        print(&plan, backup.is_some());
+        if !plan.steps().is_empty() {
+            if arguments.dry_run {
+                return Ok(ExitCode::SUCCESS);
+            }
+            confirm("Go on?", arguments.yes)?;
+        }
+        outln!("{}.", reclaim.run(&plan, backup).await.map_err(|why| anyhow!(why))?);
+        // Without a daemon, `status` would go on showing what the first backup has found.
+        if let Some(config) = config.as_ref().filter(|_| !plan.steps().is_empty())
+            && Lock::take(&config.state_directory).map(drop).is_ok()
+            && let Err(error) = round(config).await
+        {
+            errln!("Warning: `holdfast status` is outdated until the next backup: {error}");
+        }
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+async fn round(config: &Config) -> Result<RoundReport, Error> {
+    let (_never, signals) = tokio::sync::mpsc::channel(1);
+    match once(config.clone(), Parts::new(connect()), signals).await? {
+        Outcome::Round(report) => Ok(*report),
+        Outcome::Stopped => Err("the backup was stopped".into()),
+    }
+}
+
+fn print(plan: &Plan, has_vault: bool) {
+    let mut steps = plan.steps();
+    if plan.frees_space() && has_vault {
+        steps.insert(0, "Take a backup.".to_owned());
+    }
+    outln!("{}", if steps.is_empty() { "There is too little to reclaim." } else { "Plan:" });
+    for (number, step) in (1..).zip(&steps) {
+        outln!("  {number}. {step}");
+    }
+    plan.live_data.iter().filter(|_| !steps.is_empty()).for_each(|text| outln!("{text}."));
+    if plan.frees_space() && !has_vault {
+        outln!(
+            "Warning: without a vault there is no backup, and during NOSPACE no lock against other runs."
+        );
+    }
+    plan.risks.iter().chain(&plan.doubts).for_each(|text| outln!("Warning: {text}."));
+}

@@ -1,0 +1,239 @@
+//! What the agents have found in the running etcd. That says nothing about the backups.
+//!
+//! It is stored as observations of the check `Care`: a [`Report`] in the status, and a [`Room`] in
+//! each agent's own object. They are marked as passed, so that earlier versions ignore them.
+
+mod lock;
+
+pub use lock::ReclaimLock;
+
+use crate::proto::{Observation, Status};
+use serde::Serialize;
+
+/// The check of all these observations.
+pub const CHECK: &str = "Care";
+
+/// How much a finding matters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Severity {
+    /// It could not be checked, or has not lasted yet.
+    Unknown,
+    /// It should be corrected.
+    Warning,
+    /// etcd fails, or will soon.
+    Urgent,
+}
+
+/// Something in etcd that needs care.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Finding {
+    /// A fixed word, such as `space`.
+    pub kind: String,
+    /// What tells it from others of its kind, such as a member's id.
+    pub subject: String,
+    /// How much it matters.
+    pub severity: Severity,
+    /// The cause.
+    pub text: String,
+    /// The next step; may be empty.
+    pub advice: String,
+    /// When it was first found.
+    pub since_ms: i64,
+}
+
+/// The database of the fullest member, in the interval that ends at `time_ms`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Sample {
+    /// The last measurement of the interval.
+    pub time_ms: i64,
+    /// The file at that time.
+    pub file_bytes: u64,
+    /// The least that was in use.
+    pub used_bytes: u64,
+    /// 0: there is no limit.
+    pub quota_bytes: u64,
+    /// The last compaction; 0: none.
+    pub compact_revision: u64,
+}
+
+/// The result of an examination.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Report {
+    /// When it was made.
+    pub time_ms: i64,
+    /// The most severe first.
+    pub findings: Vec<Finding>,
+    /// The oldest first.
+    pub samples: Vec<Sample>,
+}
+
+/// The free space on one member's disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Room {
+    /// The member.
+    pub member: u64,
+    /// What a file may take there.
+    pub free_bytes: u64,
+}
+
+impl Severity {
+    /// Its name in the vault and in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Severity::Unknown => "unknown",
+            Severity::Warning => "warning",
+            Severity::Urgent => "urgent",
+        }
+    }
+}
+
+impl Finding {
+    /// One without a next step and a time.
+    pub fn new(kind: &str, subject: &str, severity: Severity, text: &str) -> Finding {
+        let (kind, subject) = (kind.to_owned(), subject.to_owned());
+        let text = text.replace(char::is_control, " ");
+        Finding { kind, subject, severity, text, advice: String::new(), since_ms: 0 }
+    }
+
+    /// The same with a next step.
+    #[must_use]
+    pub fn advise(self, advice: impl Into<String>) -> Finding {
+        Finding { advice: advice.into(), ..self }
+    }
+
+    /// Whether both are about the same thing.
+    pub fn is_same(&self, other: &Finding) -> bool {
+        self.kind == other.kind && self.subject == other.subject
+    }
+
+    /// Stays the same while only its figures change.
+    pub fn id(&self) -> String {
+        format!("finding/{}/{}/{}", self.severity.name(), self.kind, self.subject)
+    }
+
+    fn read(seen: &Observation) -> Option<Finding> {
+        let (severity, rest) = seen.subject.strip_prefix("finding/")?.split_once('/')?;
+        let ((kind, subject), (advice, text)) =
+            rest.split_once('/').zip(seen.text.split_once('\n'))?;
+        let known = [Severity::Unknown, Severity::Urgent];
+        let severity = known.into_iter().find(|known| known.name() == severity);
+        let found = Finding::new(kind, subject, severity.unwrap_or(Severity::Warning), text);
+        Some(Finding { since_ms: seen.since_ms, ..found.advise(advice) })
+    }
+}
+
+impl std::fmt::Display for Finding {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let separator = if self.advice.is_empty() { "" } else { "; " };
+        write!(f, "{}{separator}{}", self.text, self.advice)
+    }
+}
+
+impl Sample {
+    /// From the bytes of the file, those in use, the quota, and the compaction revision.
+    pub fn new(time_ms: i64, figures: [u64; 4]) -> Sample {
+        let [file_bytes, used_bytes, quota_bytes, compact_revision] = figures;
+        Sample { time_ms, file_bytes, used_bytes, quota_bytes, compact_revision }
+    }
+}
+
+impl Report {
+    /// `None`: the writer of this status has not examined etcd.
+    pub fn of(status: &Status) -> Option<Report> {
+        let sample = |seen: &Observation| Some(Sample::new(seen.time_ms, numbers(seen)?));
+        Some(Report {
+            time_ms: named(status, "examined").next()?.time_ms,
+            findings: named(status, "finding/").filter_map(Finding::read).collect(),
+            samples: named(status, "size").filter_map(sample).collect(),
+        })
+    }
+
+    /// The findings that are known.
+    pub fn needs(&self) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(|found| found.severity > Severity::Unknown)
+    }
+
+    /// Whether etcd fails, or will soon.
+    pub fn is_urgent(&self) -> bool {
+        self.needs().any(|found| found.severity == Severity::Urgent)
+    }
+
+    /// See [`Finding::id`].
+    pub fn ids(&self) -> Vec<String> {
+        self.findings.iter().map(Finding::id).collect()
+    }
+
+    /// As it is stored.
+    pub fn observations(&self) -> Vec<Observation> {
+        // A long text is cut at its end, so the advice comes first.
+        let findings = self.findings.iter().map(|found| Observation {
+            since_ms: found.since_ms,
+            ..observation(&found.id(), 0, format!("{}\n{}", found.advice, found.text))
+        });
+        let samples = self.samples.iter().map(|sample| {
+            let Sample { time_ms, file_bytes, used_bytes, quota_bytes, compact_revision } = sample;
+            let text = format!("{file_bytes} {used_bytes} {quota_bytes} {compact_revision}");
+            observation("size", *time_ms, text)
+        });
+        let examined = observation("examined", self.time_ms, String::new());
+        [examined].into_iter().chain(findings).chain(samples).collect()
+    }
+}
+
+impl Room {
+    /// From its parts.
+    pub fn new(member: u64, free_bytes: u64) -> Room {
+        Room { member, free_bytes }
+    }
+
+    /// The one in an agent's object.
+    pub fn of(record: &Status) -> Option<Room> {
+        let [member, free_bytes] = named(record, "room").find_map(numbers)?;
+        Some(Room { member, free_bytes })
+    }
+
+    /// As it is stored.
+    pub fn observation(&self) -> Observation {
+        observation("room", 0, format!("{} {}", self.member, self.free_bytes))
+    }
+}
+
+fn observation(subject: &str, time_ms: i64, text: String) -> Observation {
+    let (check, subject) = (CHECK.to_owned(), subject.to_owned());
+    Observation { check, subject, passed: Some(true), time_ms, text, ..Observation::default() }
+}
+
+fn named<'a>(status: &'a Status, prefix: &'a str) -> impl Iterator<Item = &'a Observation> {
+    let all = status.observations.iter();
+    all.filter(move |seen| seen.check == CHECK && seen.subject.starts_with(prefix))
+}
+
+/// The first numbers of the text. Later versions may add more.
+fn numbers<const N: usize>(seen: &Observation) -> Option<[u64; N]> {
+    let numbers = seen.text.split(' ').take(N).map_while(|word| word.parse().ok());
+    Vec::from_iter(numbers).try_into().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_is_read_as_it_was_written_and_fails_no_check_of_an_earlier_version() {
+        let severities = [Severity::Urgent, Severity::Warning, Severity::Unknown];
+        let finding = |severity| Finding::new("disk", "https://a/b", severity, "c\nd").advise("e");
+        let samples = vec![Sample::new(6, [4, 3, u64::MAX, 1])];
+        let report = Report { time_ms: 7, findings: severities.map(finding).into(), samples };
+        let mut status = Status { observations: report.observations(), ..Status::default() };
+        status.observations.push(Room::new(8, 9).observation());
+        assert_eq!((Report::of(&status), Room::of(&status)), (Some(report), Some(Room::new(8, 9))));
+        assert!(status.observations.iter().all(|seen| seen.passed == Some(true)));
+        assert_eq!(Report::of(&Status::default()), None);
+    }
+}
