@@ -123,6 +123,7 @@ deadline = time.monotonic() + 30
 # an object lock is configured here.
 QUIET = {
     "holdfast_jobs_failed_total",
+    "holdfast_care_findings",
     "holdfast_certificate_expiry_seconds",
     "holdfast_object_lock_overdue_timestamp_seconds",
     "holdfast_fleet_address_failed",

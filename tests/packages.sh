@@ -11,6 +11,7 @@
 #   openssl, pkill, curl   used on the machines of tests/runbooks.py
 #   npm               fetches Azurite, the emulator of Azure's storage
 #   chromedriver      drives Chromium through the console's pages
+#   strace            slows a member's disk in tests/system/daemon/care.rs
 #   debootstrap       makes the clean Debian of tests/installing.sh
 #   buildah           makes the container image
 #   prometheus        runs the rules and the queries of tests/monitoring.sh
@@ -21,7 +22,7 @@ set -euo pipefail
 PATH=$PATH:/usr/sbin:/sbin
 
 [ $# -gt 0 ] || set -- restic systemd-analyze ip openssl pkill curl debootstrap buildah prometheus prometheus-alertmanager \
-  nft dnsmasq faketime xfs_io mkfs.ext4 npm chromedriver
+  nft dnsmasq faketime xfs_io mkfs.ext4 npm chromedriver strace
 missing=()
 for program in "$@"; do
   command -v "$program" >/dev/null && continue

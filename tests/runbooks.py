@@ -81,7 +81,7 @@ class Emergency:
 
 
 class Unknown(Emergency):
-    page, nodes, kinds, sections = "README.md", 1, ("systemd",), ("If you do not know what is wrong",)
+    page, nodes, kinds, sections = "README.md", 1, ("systemd",), ("If you do not know what is wrong", "The examples")
 
     def end(self, site):
         site.first.succeed(VALUE)
@@ -708,7 +708,7 @@ class RollingUpgrade(Migration):
 
 class NoSpace(Emergency):
     page, quota = "nospace.md", 24 << 20
-    sections = ("Recognise it", "Steps", "Know that it worked")
+    sections = ("Steps", "If live data fills the database", "Know that it worked")
 
     def begin(self, site):
         site.first.run(f"({CLIENT}; head -c 1000000 /dev/zero | tr '\\0' x > /root/value; while holdfast ctl put "

@@ -449,3 +449,15 @@ tests:
         exp_samples:
           - {labels: '{alertname="HoldfastMemberNotServing", instance="stuck"}', value: 1}
           - {labels: '{alertname="HoldfastClusterRestored", instance="restored"}', value: 1}
+
+  - name: what is not known of etcd is no alert
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_care_findings{kind="disk", severity="unknown"}', values: 1x5}
+      - {series: 'holdfast_care_findings{kind="space", severity="urgent"}', values: 1x5}
+    promql_expr_test:
+      - expr: sum by (kind, severity) (ALERTS{alertstate="firing", alertname="HoldfastEtcdNeedsCare"})
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{kind="space", severity="warning"}', value: 1}
+          - {labels: '{kind="space", severity="critical"}', value: 1}

@@ -210,7 +210,7 @@ groups:
         annotations:
           summary: No agent writes the revision log ({{ $labels.job }})
           description: >-
-            Nothing after the newest snapshot can be restored. The log needs a quorum of etcd, no NOSPACE alarm, and
+            Nothing after the newest snapshot can be restored. The log needs a quorum of etcd and
             the vault's storage. /healthz of each agent says what it lacks.
             See docs/reference/messages.md in /usr/share/doc/holdfast.
 
@@ -324,6 +324,22 @@ groups:
             line that begins with "warning"; often the bucket's credentials may not delete.
             See docs/guide/retention.md in /usr/share/doc/holdfast.
 
+      - alert: HoldfastEtcdNeedsCare
+        expr: sum without (severity) (holdfast_care_findings{severity!="unknown"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations: &care
+          summary: "etcd needs care: {{ $labels.kind }} ({{ $labels.instance }})"
+          description: >-
+            `holdfast doctor` on the node of {{ $labels.instance }} names the cause and the next step.
+            See docs/guide/care.md in /usr/share/doc/holdfast.
+
+      - alert: HoldfastEtcdNeedsCare
+        expr: holdfast_care_findings{severity="urgent"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: *care
+
       - alert: HoldfastCertificateExpires
         expr: last_over_time(holdfast_certificate_expiry_seconds[15m]) - time() < 14 * 86400
         for: 1h
@@ -424,10 +440,8 @@ groups:
           summary: etcd's database uses {{ humanizePercentage $value }} of its quota ({{ $labels.instance }})
           description: >-
             When the database reaches its quota, etcd refuses every write, and Kubernetes can change nothing. First
-            see what fills it: `holdfast ls -l` lists the keys of the newest backup with their sizes. Delete what is
-            not needed, wait for Kubernetes' compaction (5 minutes), then free the space with `etcdctl defrag`, one
-            member at a time, the leader last. If all of it is needed, raise `--quota-backend-bytes` (up to 8 GiB) on
-            each member. See docs/runbooks/nospace.md in /usr/share/doc/holdfast.
+            see what fills it with `holdfast top`, then free the space with `holdfast reclaim`.
+            See docs/runbooks/nospace.md in /usr/share/doc/holdfast.
 
       - alert: EtcdQuotaNearlyUsed
         expr: |
@@ -448,8 +462,7 @@ groups:
           summary: Only {{ humanizePercentage $value }} of etcd's database file is in use ({{ $labels.instance }})
           description: >-
             The rest is free space that still counts against the quota and makes backups read more. Free it with
-            `etcdctl defrag --endpoints` and this member's address. The member answers nothing meanwhile, so take one
-            at a time, the leader last. See docs/runbooks/nospace.md in /usr/share/doc/holdfast.
+            `holdfast reclaim`. See docs/runbooks/nospace.md in /usr/share/doc/holdfast.
 
       - alert: EtcdSlowFsync
         expr: |

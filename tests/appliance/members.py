@@ -67,6 +67,7 @@ class Member:
             "hooks": {"command": ["sh", "-c", f"cat >> {cluster.hooks}"]},
             "stateDirectory": str(self.volume / "agent"),
             "run": cluster.run,
+            **cluster.sections,
         }))
         peers = ",".join(f"{other.name}=http://{other.host}:2380" for other in cluster.members)
         with self.lock:
@@ -182,6 +183,7 @@ class Cluster:
 
     def __init__(self, size: int, vault: Path | None = None, **run: object) -> None:
         self.number, self.run, self.recovery_point = next(Cluster.numbers), run, "1s"
+        self.sections: dict[str, object] = {}
         self.login: dict[str, str] = {}
         self.replicas: list[str] = []
         self.flags: list[str] = []

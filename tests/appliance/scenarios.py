@@ -514,6 +514,7 @@ def different_data() -> None:
 def full_volume_and_quota() -> None:
     cluster = Cluster(3)
     cluster.flags = ["--quota-backend-bytes=1000000"]
+    cluster.sections = {"care": {"onNoSpace": False}}
     first, _, last = cluster.members
     last.volume.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=170m", "tmpfs", last.volume], check=True)

@@ -29,7 +29,7 @@ spec:
 """
 UNITS = "/usr/lib/systemd/system"
 # The commands that ask get a terminal.
-OPERATOR = 'holdfast() { case $1 in recover | undo) terminal holdfast "$@" ;; *) command holdfast "$@" ;; esac; }'
+OPERATOR = 'holdfast() { case $1 in recover | reclaim | undo) terminal holdfast "$@" ;; *) command holdfast "$@" ;; esac; }'
 
 
 def certificates(folder, expired):

@@ -4,6 +4,7 @@
 //! Every wait is for a condition, with a deadline. Dropping an agent kills it by its process id.
 
 mod alerts;
+mod care;
 mod clouds;
 mod continuation;
 mod delegated_checks;

@@ -169,11 +169,14 @@ impl Inspector {
             }
             voters::reach(&self.etcd, client, &listed, cluster_id, None).await
         };
-        let (member, status, metrics) = match self.within(reaching).await {
-            Ok((member, status)) => {
-                (Some(member.clone()), Ok(status), self.scrape(&member, id).await)
-            }
-            Err(reason) => (None, Err(reason), Err("it does not answer".to_owned())),
+        let reached = self.within(reaching).await;
+        let member = reached.as_ref().ok().map(|(member, _)| member.clone());
+        let status = reached.map(|(_, status)| status);
+        // A member whose disk stalls may still give its metrics.
+        let url = member.as_ref().map(|member| member.endpoint().to_owned());
+        let metrics = match url.or_else(|| client_urls(&listed).pop()) {
+            Some(url) if !listed.name.is_empty() => self.scrape(&url, id).await,
+            _ => Err("it has no client URL".to_owned()),
         };
         let told = status.as_ref().map_or(0, |status| status.db_size_quota);
         let quota = (told != 0).then(|| told.max(0).unsigned_abs());
@@ -184,11 +187,11 @@ impl Inspector {
         (MemberState { listed, status, serves: false, metrics, quota, room }, Some(id).zip(member))
     }
 
-    async fn scrape(&self, member: &Member, id: u64) -> Result<Scrape, String> {
+    async fn scrape(&self, url: &str, id: u64) -> Result<Scrape, String> {
         let config = survey::client_config(&self.etcd).map_err(|error| error.to_string())?;
-        let page = self.within(probe::metrics(&config, member.endpoint())).await;
+        let page = self.within(probe::metrics(&config, url)).await;
         let found = page.and_then(|page| Ok(Scrape::parse(&page, id).ok_or("not this member's")?));
-        found.map_err(|reason| format!("{}/metrics: {reason}", member.endpoint()))
+        found.map_err(|reason| format!("{url}/metrics: {reason}"))
     }
 
     async fn compare(&self, cluster: &mut Cluster, hashes: bool) {

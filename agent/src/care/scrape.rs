@@ -5,6 +5,7 @@
 pub(super) struct Scrape {
     /// 0: there is no limit.
     pub(super) quota: Option<u64>,
+    /// Those of the WAL, and the commits of the database.
     pub(super) fsyncs: u64,
     /// Those that took over half a second.
     pub(super) slow_fsyncs: u64,
@@ -24,8 +25,11 @@ impl Scrape {
             text.trim().parse().ok().map(whole)
         };
         value(&format!("etcd_server_id{{server_id=\"{member:x}\"}}"))?;
-        let fsyncs = value("etcd_disk_wal_fsync_duration_seconds_count")?;
-        let fast = value("etcd_disk_wal_fsync_duration_seconds_bucket{le=\"0.512\"}")?;
+        let both = |suffix: &str| {
+            let of = |step| value(&format!("etcd_disk_{step}_duration_seconds_{suffix}"));
+            Some(of("wal_fsync")?.saturating_add(of("backend_commit")?))
+        };
+        let (fsyncs, fast) = (both("count")?, both("bucket{le=\"0.512\"}")?);
         let started = value("process_start_time_seconds").unwrap_or(0);
         Some(Scrape {
             quota: value("etcd_server_quota_backend_bytes"),

@@ -122,7 +122,9 @@ impl<'a> Examiner<'a> {
         let mut report = self.doctor.examine_again(known).await;
         self.add_top(link, &mut report).await;
         let mut current = self.context.shared.lock();
-        let before = current.care.as_ref().map(Report::ids).unwrap_or_default();
+        let before =
+            current.care.take().or_else(|| Report::of(current.seen.evidence.status.as_ref()?));
+        let before = before.unwrap_or_default().ids();
         for new in report.needs().filter(|found| !before.contains(&found.id())) {
             tracing::warn!(finding = %new, "etcd needs care.");
         }

@@ -84,7 +84,39 @@ impl Cluster {
     pub async fn replace(&mut self, at: usize, id: u64, version: &str) {
         let mut member = self.members.remove(at);
         let client = self.members[(self.leader().await + 1) % self.members.len()].client();
-        let peer_urls = vec![member.peer_url()];
+        std::fs::remove_dir_all(member.data_dir()).expect("the member's folder");
+        (member.spec.program, member.version) = (program(version), version.to_owned());
+        member.join(&client, &Vec::from_iter(&self.members), id).await;
+        self.members.insert(at, member);
+    }
+
+    /// A client of all members.
+    ///
+    /// # Panics
+    /// The cluster has no members.
+    pub fn client(&self) -> Client {
+        let endpoints = self.members.iter().map(Etcd::endpoint);
+        let pki = self.members.first().expect("a cluster has members").pki.as_deref();
+        lazy(client_config(endpoints, pki))
+    }
+}
+
+impl Etcd {
+    /// Adds a voter to the cluster of this member and the `others`.
+    pub async fn add_member(&self, name: &str, version: &str, others: &[&Etcd]) -> Etcd {
+        let (all, ports) = ([&[self], others].concat(), free_ports());
+        let urls = all.iter().map(|member| format!("{}={},", member.spec.name, member.peer_url()));
+        let initial = format!("{}{name}=http://127.0.0.1:{}", String::from_iter(urls), ports.peer);
+        let extra = self.spec.extra.clone();
+        let options = Options { name: name.to_owned(), extra, ..Options::new(version) };
+        let mut member = Etcd::prepare(&options, ports, &initial);
+        member.join(&self.client(), &all, 0).await;
+        member
+    }
+
+    /// Joins with an empty data directory, in the place of the member `id` if that is listed.
+    async fn join(&mut self, client: &Client, others: &[&Etcd], id: u64) {
+        let peer_urls = vec![self.peer_url()];
         // A call that fails may have had its effect, so each step looks at the list first.
         let listed = async || {
             let list =
@@ -106,34 +138,37 @@ impl Cluster {
         })
         .await;
         // Upstream's joiner asks one member once, so all must know of it.
-        for other in &self.members {
+        for other in others {
             eventually(async || contents::revision(&other.client()).await).await;
         }
-        std::fs::remove_dir_all(member.data_dir()).expect("the member's folder");
-        (member.spec.joins, member.spec.program, member.version) =
-            (true, program(version), version.to_owned());
-        member.spawn();
+        self.spec.joins = true;
+        self.spawn();
         let promoted = async || match listed().await? {
             Some(new) if !new.is_learner => Ok(()),
             _ => client.cluster().member_promote(pb::MemberPromoteRequest { id }).await.map(drop),
         };
         eventually(async || {
             // On a busy machine a joiner may get no answer in time, and then it exits.
-            member.restart_if_ended();
-            promoted().await.map_err(|status| (status, member.log_tail()))
+            self.restart_if_ended();
+            promoted().await.map_err(|status| (status, self.log_tail()))
         })
         .await;
-        eventually(async || contents::revision(&member.client()).await).await;
-        self.members.insert(at, member);
+        eventually(async || contents::revision(&self.client()).await).await;
     }
 
-    /// A client of all members.
-    ///
-    /// # Panics
-    /// The cluster has no members.
-    pub fn client(&self) -> Client {
-        let endpoints = self.members.iter().map(Etcd::endpoint);
-        let pki = self.members.first().expect("a cluster has members").pki.as_deref();
-        lazy(client_config(endpoints, pki))
+    /// Overwrites bytes in a stopped member's database, `offset` bytes after each `pattern` begins.
+    pub fn patch(&self, pattern: &str, offset: usize, new: &[u8]) {
+        let mut bytes = std::fs::read(self.database()).expect("the member's database");
+        let places = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(pattern.as_bytes()));
+        for at in Vec::from_iter(places) {
+            bytes[at + offset..][..new.len()].copy_from_slice(new);
+        }
+        std::fs::write(self.database(), bytes).expect("the member's database");
+    }
+
+    /// Makes a stopped member take the entries up to `index` for applied.
+    pub fn skip_entries(&self, index: u64) {
+        const FIELD: &str = "consistent_index";
+        self.patch(FIELD, FIELD.len(), &index.to_be_bytes());
     }
 }

@@ -44,16 +44,6 @@ struct Rig {
     site: Site,
 }
 
-/// Overwrites bytes in a stopped member's database, `offset` bytes after each `pattern` begins.
-fn patch(member: &Etcd, pattern: &str, offset: usize, new: &[u8]) {
-    let mut bytes = std::fs::read(member.database()).unwrap();
-    let places = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(pattern.as_bytes()));
-    for at in Vec::from_iter(places) {
-        bytes[at + offset..][..new.len()].copy_from_slice(new);
-    }
-    std::fs::write(member.database(), bytes).unwrap();
-}
-
 impl Rig {
     /// The agent knows the first member.
     async fn start() -> Rig {
@@ -94,16 +84,15 @@ impl Rig {
         match fault {
             Fault::SkippedPut => _ = write(&client, [put("/skipped", "value", 0)]).await,
             Fault::SkippedDeletion => _ = write(&client, [delete("/old/7")]).await,
-            Fault::ChangedValue => patch(&self.cluster.members[0], VALUE, 0, b"A"),
+            Fault::ChangedValue => self.cluster.members[0].patch(VALUE, 0, b"A"),
         }
         self.skip_entries(0).await;
     }
 
     /// Starts a member that takes all entries so far for applied.
     async fn skip_entries(&mut self, at: usize) {
-        const FIELD: &str = "consistent_index";
         let index = self.cluster.members[2].status().await.raft_index;
-        patch(&self.cluster.members[at], FIELD, FIELD.len(), &index.to_be_bytes());
+        self.cluster.members[at].skip_entries(index);
         self.cluster.members[at].boot().await;
     }
 

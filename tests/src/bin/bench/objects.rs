@@ -35,6 +35,8 @@ use upstream::Upstream;
 const OBJECT: f64 = 1.0;
 const NAMESPACE: f64 = 3.0;
 const DELETED: f64 = 3.0;
+/// The bound in seconds for `top`.
+const TOP: f64 = 5.0;
 /// The bound in seconds for a page of the console, after the first.
 const PAGE: f64 = 1.0;
 /// The bound for the first answer of `kube serve`, as a ratio to upstream's programs.
@@ -102,7 +104,9 @@ impl Bench<'_> {
                 cluster::save(&etcd, &vault.path("plain.db"));
                 let stored = contents::read(&client).await?.records.into_keys();
                 let objects = stored.filter(|key| is_object(key)).count();
-                let rows = [self.read().await?, self.pages().await?, self.drill(objects)?].concat();
+                let mut rows =
+                    [self.read().await?, self.pages().await?, self.drill(objects)?].concat();
+                rows.push(self.top(objects)?);
                 let title = format!(
                     "{} objects: a snapshot file of {}; with 1 h of log, a vault of {}",
                     self.namespaces * PER_NAMESPACE,
@@ -231,6 +235,21 @@ impl Bench<'_> {
             steps.push(samples.between(from_ms, to_ms));
         }
         Ok(vec![row("drill, without its server", &drills), row("its step decode objects", &steps)])
+    }
+
+    /// `top` with the whole hour of the log.
+    fn top(&self, objects: usize) -> Result<Row> {
+        let mut runs = Vec::new();
+        for _ in 0..self.runs {
+            let mut command = self.command(&["top", "--since", "2d", "-o", "json"]);
+            runs.push(measure(&mut command, &self.vault.path(OUTPUT))?);
+            let report = self.output()?;
+            if report["keys"].as_u64() < Some(objects as u64) || report["busiest_keys"][0].is_null()
+            {
+                return Err(format!("top has not counted {objects} objects: {report}").into());
+            }
+        }
+        Ok(bounded("top", &runs, within(&runs, TOP)))
     }
 
     /// `deleted` from the store that is far away.

@@ -241,6 +241,7 @@ impl Life {
             }
             Cause::FailedDrill => drop(self.holdfast(&["drill"]).await),
             Cause::Archive | Cause::Loss => self.heal().await,
+            Cause::Diverged => {}
             Cause::Rotation | Cause::ForeignKeys | Cause::Disagreement | Cause::NoWriter => {}
             Cause::Gap | Cause::NewHistory | Cause::Wiped | Cause::LostFile | Cause::Outage => {}
         }

@@ -32,6 +32,8 @@ pub(crate) enum Cause {
     ForeignKeys,
     /// The nodes have had different files.
     Disagreement,
+    /// A member has skipped a write.
+    Diverged,
     /// No agent ran for a while, as at the beginning of each sequence.
     NoWriter,
 }
@@ -60,6 +62,7 @@ const WORDS: &[(Cause, &[&str])] = &[
     (Cause::Rotation, &["the first key"]),
     (Cause::ForeignKeys, &["none of its keys", "Configured keys:", "keys do not open"]),
     (Cause::Disagreement, &["is not kept current", "no agent copies to it"]),
+    (Cause::Diverged, &["differs from the majority"]),
     (Cause::NoWriter, &["its agent does not write it"]),
 ];
 

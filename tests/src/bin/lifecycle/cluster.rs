@@ -152,6 +152,20 @@ impl Cluster {
         }
     }
 
+    /// Overwrites one key until etcd has the alarm NOSPACE. It may apply the write that it refuses.
+    pub(crate) async fn fill(&mut self, model: &mut Model) {
+        while self.etcd.status().await.errors.is_empty() {
+            let (from_ms, word) = (model.now_ms(), format!("{:08}", model.states.len()));
+            let value = word.repeat(LARGE_VALUE_BYTES / word.len()).into();
+            let object = Object { key: "/registry/configmaps/default/c0".to_owned(), value };
+            drop(contents::put(&self.client, std::iter::once(object), 1).await);
+            let found = read(&self.client).await;
+            if found.revision > model.revision(self.state()) {
+                self.states.push(model.add(Some(self.state()), found, from_ms));
+            }
+        }
+    }
+
     /// Compacts all but the last revisions, unless they are compacted already.
     pub(crate) async fn compact(&self, model: &Model, kept: usize) {
         let revision = model.revision(self.state()) - kept as i64;

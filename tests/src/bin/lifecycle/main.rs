@@ -13,6 +13,7 @@
 mod agent;
 mod backups;
 mod bucket;
+mod care;
 mod causes;
 mod cluster;
 mod emptied;

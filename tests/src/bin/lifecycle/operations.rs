@@ -77,6 +77,8 @@ impl Life {
             Action::Expire => self.expire(number).await?,
             Action::Archive => self.archive(number).await?,
             Action::LoseAny => self.lose_any(number).await?,
+            Action::Fill => self.fill(number).await?,
+            Action::Diverge => self.diverge(number).await?,
         }
         Ok(())
     }

@@ -95,6 +95,11 @@ pub(crate) enum Action {
     Archive,
     /// Loses one object of any kind, in the vault or the replica.
     LoseAny,
+    /// History fills the quota, and `reclaim` ends the alarm. With an odd `N` an agent starts
+    /// during it.
+    Fill,
+    /// For `N` writes, the agents know only a diverged member of three.
+    Diverge,
 }
 
 impl Action {
@@ -104,10 +109,10 @@ impl Action {
     }
 }
 
-/// What befalls the vault: steps that are put between those of the cluster, in this order, and the
+/// Rare events: steps that are put between the cluster's usual ones, in this order, and the
 /// percentage of seeds that get them. Each line has random numbers of its own, so a percentage of 0
 /// leaves the other steps of every seed as they are.
-const VAULT_EVENTS: [(&[Action], u64); 7] = {
+const RARE_EVENTS: [(&[Action], u64); 9] = {
     use Action::*;
     [
         (&[Configure, Configure, Later], 25),
@@ -117,6 +122,8 @@ const VAULT_EVENTS: [(&[Action], u64); 7] = {
         (&[Expire], 12),
         (&[Archive], 15),
         (&[LoseAny], 25),
+        (&[Fill], 10),
+        (&[Diverge], 10),
     ]
 };
 
@@ -172,7 +179,7 @@ pub(crate) fn sequence(seed: u64) -> Vec<Step> {
     let count = of_cluster.len();
     let mut placed: Vec<(usize, Step)> = of_cluster.into_iter().enumerate().collect();
     let mut seeds = Random::new(!seed);
-    for (actions, percent) in VAULT_EVENTS {
+    for (actions, percent) in RARE_EVENTS {
         let mut random = Random::new(seeds.next());
         if random.below(100) >= percent {
             continue;
@@ -187,6 +194,7 @@ pub(crate) fn sequence(seed: u64) -> Vec<Step> {
                 }
                 Action::PruneByFlags | Action::RotateAsKubernetes => below(&mut random, 4),
                 Action::Later | Action::Expire | Action::OverwriteKeys => below(&mut random, 6),
+                Action::Fill | Action::Diverge => below(&mut random, 4),
                 _ => below(&mut random, 400),
             };
             placed.push((place, Step { action, number }));
@@ -205,7 +213,7 @@ fn cluster_steps(seed: u64) -> Vec<Step> {
             || matches!(action, RestoreBeforeDelete | Undo | ForceCopy | EndRehearsal | TakeOver)
     };
     let mut actions = Action::value_variants().to_vec();
-    actions.retain(|action| !VAULT_EVENTS.iter().any(|(event, _)| event.contains(action)));
+    actions.retain(|action| !RARE_EVENTS.iter().any(|(event, _)| event.contains(action)));
     actions.retain(|action| is_basic(*action) || random.below(5) < 2);
     let mut situation = Situation::default();
     let mut steps = Vec::new();
@@ -260,7 +268,7 @@ impl Situation {
             Promote | Clock | Drill | DrillOutside | Wipe => 8,
             EditFile | LoseFile => 5,
             Configure | Later | PruneByFlags | RotateAsKubernetes | OverwriteKeys => 0,
-            Expire | Archive | LoseAny => 0,
+            Expire | Archive | LoseAny | Fill | Diverge => 0,
         }
     }
 

@@ -1,0 +1,154 @@
+//! From NOSPACE back to accepted writes.
+
+use super::super::logged::{ACTIVE, active, delete, reconfigure, write};
+use super::super::recorded::configured;
+use super::{Agent, Etcd, QUOTA_BYTES, Rig, delay, hears};
+use holdfast_tests::contents;
+use holdfast_tests::etcd::BUNDLED;
+use holdfast_tests::objects::Random;
+use holdfast_tests::workload::until;
+use jiff::Timestamp;
+
+const UNTIL_REFUSED: i64 = 1000;
+const AUTOMATIC: &str = "care: {onNoSpace: true}\n";
+
+async fn one_command(version: &str) {
+    let rig = Rig::start(version, 3, "").await;
+    rig.fill(1, UNTIL_REFUSED).await;
+    let before = contents::read(&rig.etcd().client()).await.unwrap();
+    assert!(configured(&rig.site, "doctor").await.out.contains("alarm NOSPACE"));
+    let asked = configured(&rig.site, "reclaim").await;
+    assert!(asked.out.contains("Compact") && asked.err.contains("--yes"), "{}", asked.err);
+    assert!(rig.has_alarm() && rig.has_revision(3).await);
+    let done = configured(&rig.site, "reclaim --yes").await;
+    assert!(
+        done.succeeded && done.out.contains("Moved the leadership"),
+        "{}{}",
+        done.out,
+        done.err
+    );
+    assert!(before == contents::read(&rig.etcd().client()).await.unwrap());
+    assert!(!rig.has_revision(3).await && rig.has_revision(before.revision - 50).await);
+    for member in &rig.cluster.members {
+        assert!(member.status().await.db_size < QUOTA_BYTES * 6 / 10);
+    }
+    rig.write().await;
+    assert!(configured(&rig.site, "get /app/state/0 --revision 3").await.succeeded);
+    assert!(!configured(&rig.site, "status").await.out.contains("URGENT"));
+}
+
+#[tokio::test]
+async fn one_command_ends_nospace_of_the_bundled_server() {
+    one_command(BUNDLED).await;
+}
+
+#[tokio::test]
+#[ignore = "needs upstream's etcd"]
+async fn one_command_ends_nospace_of_upstream() {
+    one_command("3.5").await;
+    one_command("3.6").await;
+}
+
+#[tokio::test]
+async fn live_data_is_named_and_kept_also_without_a_vault() {
+    let mut rig = Rig::start(holdfast_peers::any_etcd(), 1, "").await;
+    rig.fill(u64::MAX, UNTIL_REFUSED).await;
+    // A defragmentation alone would pack it below the old quota.
+    let member = &mut rig.cluster.members[0];
+    member.stop().await;
+    member.flags().push(format!("--quota-backend-bytes={}", QUOTA_BYTES * 3 / 4));
+    member.boot().await;
+    let command = ["reclaim", "--yes", "--endpoints", &rig.etcd().endpoint()];
+    assert!(rig.site.refuse(&command).await.contains("most of all /app/state/ ("));
+    assert!(rig.has_alarm() && rig.has_revision(2).await);
+    rig.etcd().ctl(&["del", "/app/state/1", "/app/state/8"]);
+    rig.site.succeed(&command).await;
+    rig.write().await;
+}
+
+#[tokio::test]
+async fn nothing_is_compacted_for_another_vault_or_without_the_store() {
+    let (rig, other) = tokio::join!(Rig::start(BUNDLED, 1, AUTOMATIC), Rig::start(BUNDLED, 1, ""));
+    rig.fill(1, UNTIL_REFUSED).await;
+    reconfigure(&other.site, "revisionLog:\n  recoveryPoint: 1s\n", "");
+    let line = format!("reclaim --yes --endpoints {}", rig.etcd().endpoint());
+    assert!(configured(&other.site, &line).await.err.contains("another cluster"));
+    std::fs::rename(rig.site.path("vault"), rig.site.path("away")).unwrap();
+    let mut agent = Agent::start(&rig.site, &[]);
+    hears(&mut agent, &rig.site, "cannot reclaim space").await;
+    assert!(rig.has_alarm() && rig.has_revision(2).await);
+    std::fs::rename(rig.site.path("away"), rig.site.path("vault")).unwrap();
+    agent.logged("Reclaimed space.").await;
+    agent.stored(rig.write().await).await;
+}
+
+#[tokio::test]
+async fn the_log_goes_on_during_nospace_with_one_writer() {
+    let rig = Rig::start(holdfast_peers::any_etcd(), 1, "").await;
+    let (client, neighbour) = (rig.etcd().client(), rig.site.neighbour());
+    rig.fill(9, UNTIL_REFUSED).await;
+    let mut first = active(&rig.site).await;
+    let mut second = Agent::start(&neighbour, &[]);
+    first.stored(write(&client, [delete("/app/state/0")]).await).await;
+    second.logged("role=Standby").await;
+    neighbour.back_up().await;
+    assert_eq!(second.metric(ACTIVE), Some(0.0));
+    drop(first);
+    second.stored(write(&client, [delete("/app/state/1")]).await).await;
+    let mut first = Agent::start(&rig.site, &[]);
+    first.logged("role=Standby").await;
+    assert!(configured(&rig.site, "reclaim --yes").await.succeeded);
+    rig.write().await;
+    for agent in [&mut first, &mut second] {
+        agent.says(200, "ok").await;
+        assert!(!agent.log().contains("--take-over"));
+    }
+}
+
+/// When each defragmentation began and ended, by the member's own log.
+fn defragmentations(member: &Etcd) -> Vec<(Timestamp, Timestamp)> {
+    let log = member.log();
+    let times = |message: &'static str| {
+        let lines = log.lines().filter(move |line| line.contains(message));
+        lines.map(|line| line.split("\"ts\":\"").nth(1)?.split('"').next()?.parse().ok())
+    };
+    let ends = times("\"finished defragmenting").chain([Some(Timestamp::MAX)]);
+    times("\"defragmenting\"").zip(ends).map(|(from, to)| from.zip(to).unwrap()).collect()
+}
+
+/// `HOLDFAST_SEED` chooses the step at which the agent is killed, and the server.
+#[tokio::test]
+#[ignore = "needs upstream's etcd"]
+async fn agents_that_race_or_die_never_defragment_two_members_at_once() {
+    let seed: usize = std::env::var("HOLDFAST_SEED").map_or(2, |text| text.parse().unwrap());
+    let steps = [
+        ("Took snapshot", 1),
+        ("Compacted the history", 1),
+        ("Defragmenting member", 1),
+        ("Defragmenting member", 2),
+        ("Defragmenting member", 3),
+        ("Moved the leadership", 1),
+    ];
+    let (step, count) = steps[seed % steps.len()];
+    let rig = Rig::start(["3.6", "3.5", BUNDLED][seed / steps.len() % 3], 3, AUTOMATIC).await;
+    if Random::new(seed as u64).below(2) == 0 {
+        // Without the log no agent stands by.
+        reconfigure(&rig.site, "revisionLog:\n  recoveryPoint: 1s\n", "");
+    }
+    rig.fill(1, UNTIL_REFUSED).await;
+    let slow = rig.cluster.members.iter().map(|member| delay(member, "/^rename", "3s"));
+    let _slow = futures::future::join_all(slow).await;
+    let neighbour = rig.site.neighbour();
+    let start = || [&rig.site, &neighbour].map(|site| Agent::start(site, &[]));
+    let [mut first, second] = start();
+    first.wait(step, |first| (first.log() + &second.log()).matches(step).count() >= count).await;
+    drop((first, second));
+    let [mut first, second] = start();
+    let has_ended = |agent: &Agent<'_>| agent.log().contains("Reclaimed space.");
+    first.wait("the end", |first| has_ended(first) || has_ended(&second)).await;
+    until("no alarm", || !rig.has_alarm()).await;
+    assert!(rig.revision().await < rig.write().await);
+    let mut all = Vec::from_iter(rig.cluster.members.iter().flat_map(defragmentations));
+    all.sort();
+    assert!(all.len() >= 3 && all.windows(2).all(|pair| pair[0].1 <= pair[1].0), "{all:?}");
+}
