@@ -16,6 +16,7 @@ mod scrape;
 pub(crate) use cluster::{Pressure, needed_room};
 pub use inspector::Inspector;
 
+use crate::report::care::Kind;
 use diagnosis::Memory;
 use holdfast_vault::care::{Finding, Report};
 use holdfast_vault::clock::{Clock, SystemClock};
@@ -57,6 +58,11 @@ impl Doctor {
         self.examine(true, false, known).await
     }
 
+    /// For a daemon, whose own series of answers is too short to end what it adopts.
+    pub(crate) fn hold_adopted(&mut self) {
+        self.memory.hold(SystemClock.now_ms());
+    }
+
     /// The next change of the leader is no trouble.
     pub(crate) fn expect_election(&mut self) {
         self.memory.forget_term();
@@ -67,7 +73,12 @@ impl Doctor {
         let cluster = self.inspector.inspect(hashes).await;
         let certificates = self.inspector.certificates().await;
         let now_ms = SystemClock.now_ms();
-        known.extend(certificates.iter().filter_map(|shown| shown.finding(now_ms)));
+        for certificate in certificates {
+            match certificate.finding(now_ms) {
+                Some(found) => known.push(found),
+                None => self.memory.end(Kind::Certificate, &certificate.place),
+            }
+        }
         self.memory.diagnose(cluster.as_ref().map_err(String::as_str), known, is_agent, now_ms)
     }
 }

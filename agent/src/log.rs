@@ -246,28 +246,33 @@ impl Log<'_> {
     }
 
     /// Asks for the lease. During NOSPACE the last writer goes on without it, and another agent
-    /// only after it has seen the log stand still.
+    /// only after it has seen the log stand still. A writer without the lease may be in another
+    /// cluster, so nobody is its standby.
     #[holdfast_vault::boxed(?Send)]
     async fn is_elected(
         &self,
         lease: &election::Lease,
         vault: &mut Vault,
     ) -> Result<bool, LogError> {
-        let (answer, epoch) = (lease.request().await?, vault.head().epoch);
+        let answer = lease.request().await?;
         if answer != Grant::NoSpace || !rival::is_possible(vault, &self.context.shared.lock().state)
         {
             return Ok(answer != Grant::Taken);
         }
-        if rival::evidence(&self.context.config, vault).await?.is_none() {
-            self.silent_epoch.set(epoch);
-            return Ok(vault.head().epoch == epoch);
+        self.set_role(Role::Undecided);
+        loop {
+            let epoch = vault.head().epoch;
+            let sign = rival::evidence(&self.context.config, vault).await?;
+            if !rival::is_full(&lease.client).await {
+                tokio::time::sleep(election::HEAD_START).await;
+                return Ok(false);
+            }
+            if sign.is_none() && vault.head().epoch == epoch {
+                self.silent_epoch.set(epoch);
+                return Ok(true);
+            }
+            tracing::debug!("Another agent writes the revision log during NOSPACE.");
         }
-        // The term refuses this cluster if that writer is in another one.
-        let is_sibling = rival::log_follows(&self.context.config, vault, &lease.client).await?;
-        if is_sibling {
-            self.renewals.borrow_mut().confirm();
-        }
-        Ok(!is_sibling)
     }
 
     /// Waits until there is a snapshot to continue, and no other agent does it.
@@ -296,10 +301,12 @@ impl Log<'_> {
                     return Ok(lease);
                 }
                 None => {}
-                Some(remaining) => self.renewals.borrow_mut().saw(remaining),
+                Some(remaining) => {
+                    self.renewals.borrow_mut().saw(remaining);
+                    self.set_role(Role::Standby);
+                }
             }
             outage.ended();
-            self.set_role(Role::Standby);
             // A takeover then has few commits to read.
             if commits.has_changed().unwrap_or(false) {
                 commits.mark_unchanged();

@@ -14,7 +14,7 @@ const SHORTEST_NOTICE_MS: i64 = 3 * 60_000;
 
 /// The certificate of a port or in a file.
 pub(super) struct Certificate {
-    place: String,
+    pub(super) place: String,
     validity: Result<Validity, String>,
 }
 

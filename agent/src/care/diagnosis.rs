@@ -22,6 +22,16 @@ const DAY_MS: i64 = 24 * HOUR_MS;
 pub(super) struct Memory {
     last: Report,
     stability: Stability,
+    /// Adopted findings about disks and elections, and until when they stand.
+    held: Vec<(i64, Finding)>,
+}
+
+/// An earlier finding that stays.
+fn unchecked(old: &Finding) -> Finding {
+    const REMARK: &str = " (not checked again)";
+    let mut kept = old.clone();
+    kept.text.push_str(if old.text.contains(REMARK) { "" } else { REMARK });
+    kept
 }
 
 impl Memory {
@@ -33,6 +43,18 @@ impl Memory {
         if self.last.time_ms == 0 {
             self.last.findings = stored.findings;
         }
+    }
+
+    /// Before the first examination: keeps the findings that only a series of answers can end.
+    pub(super) fn hold(&mut self, now_ms: i64) {
+        for old in self.last.needs().filter(|_| self.last.time_ms == 0) {
+            self.held.extend(stability::window_ms(old).map(|ms| (now_ms + ms, unchecked(old))));
+        }
+    }
+
+    /// Records a check that has passed.
+    pub(super) fn end(&mut self, kind: Kind, subject: &str) {
+        self.last.findings.retain(|old| !kind.has(old) || old.subject != subject);
     }
 
     pub(super) fn doubts_disk(&self) -> bool {
@@ -56,18 +78,18 @@ impl Memory {
             Ok(cluster) => {
                 forecast::record(&mut self.last.samples, cluster, now_ms);
                 found.extend(members::findings(cluster, is_agent));
-                found.extend(space::findings(cluster, &self.last.samples, now_ms));
+                found.extend(space::findings(cluster, &self.last.samples, &before, now_ms));
                 found.extend(forecast::finding(&self.last.samples, &before));
                 found.extend(self.stability.findings(cluster, is_agent, now_ms));
             }
             Err(reason) => {
                 found.push(members::unreachable(reason));
-                let stays = |old: &&Finding| {
-                    old.severity > Severity::Unknown && !Kind::Certificate.has(old)
-                };
-                found.extend(before.iter().filter(stays).cloned());
+                let known = before.iter().filter(|old| old.severity > Severity::Unknown);
+                found.extend(known.map(unchecked));
             }
         }
+        self.held.retain(|(until_ms, _)| (1..=HOUR_MS).contains(&(until_ms - now_ms)));
+        found.extend(self.held.iter().map(|(_, old)| old.clone()));
         for mut new in found {
             let old = before.iter().find(|old| old.is_same(&new));
             new.since_ms = old.map_or(now_ms, |old| old.since_ms.min(now_ms));
@@ -76,7 +98,7 @@ impl Memory {
             }
             let stands =
                 |old: &&Finding| new.severity == Severity::Unknown && old.severity > new.severity;
-            let new = old.filter(stands).cloned().unwrap_or(new);
+            let new = old.filter(stands).map_or(new, unchecked);
             if !self.last.findings.iter().any(|known| known.is_same(&new)) {
                 self.last.findings.push(new);
             }

@@ -87,7 +87,7 @@ impl Inspector {
     /// The room of this machine's member, and the size of a database. Asks no other member.
     pub(crate) async fn own_room(&mut self) -> Option<(Room, u64)> {
         let (_, status, listed) = self.list().await.ok()?;
-        Some((self.local(listed, &status).await.room?, status.db_size.unsigned_abs()))
+        Some((*self.local(listed, &status).await.rooms.first()?, status.db_size.unsigned_abs()))
     }
 
     /// Asks only for the statuses again, which is cheap. `true`: the space or an alarm has changed.
@@ -182,7 +182,7 @@ impl Inspector {
         let quota = (told != 0).then(|| told.max(0).unsigned_abs());
         let quota = quota.or(metrics.as_ref().ok().and_then(|metrics| metrics.quota));
         let quota = quota.or(self.care.quota.map(|size| size.bytes())).or(local.quota);
-        let room = local.room.iter().chain(&self.rooms).find(|room| room.member == id);
+        let room = local.rooms.iter().chain(&self.rooms).find(|room| room.member == id);
         let room = room.map(|room| room.free_bytes);
         (MemberState { listed, status, serves: false, metrics, quota, room }, Some(id).zip(member))
     }

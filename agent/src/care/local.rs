@@ -4,13 +4,15 @@ use crate::config::machine;
 use holdfast_api::etcdserverpb::Member;
 use holdfast_restore::control_plane::files::Disk;
 use holdfast_restore::control_plane::layout::Layout;
+use holdfast_restore::node::Command;
 use holdfast_restore::recover::is_local_url;
 use holdfast_vault::care::Room;
 use std::path::{Path, PathBuf};
 
 #[derive(Default)]
 pub(super) struct Local {
-    pub(super) room: Option<Room>,
+    /// That of the member that was asked comes first.
+    pub(super) rooms: Vec<Room>,
     pub(super) quota: Option<u64>,
 }
 
@@ -28,11 +30,9 @@ impl Local {
         all: &[Member],
         asked: u64,
     ) -> Local {
-        let own = Layout::find(disk, &machine::host()).etcd.and_then(|etcd| {
-            let urls = etcd.command.peer_urls();
-            let is_own = |member: &&Member| member.peer_urls.iter().any(|url| urls.contains(url));
-            Some((all.iter().find(is_own)?.id, etcd.command))
-        });
+        let own = Layout::find(disk, &machine::host())
+            .etcd
+            .and_then(|etcd| Some((member_of(&etcd.command, all)?, etcd.command)));
         let place = || match (data_dir, &own) {
             (Some(path), Some((id, _))) => Some((*id, path)),
             (Some(path), None) => {
@@ -46,9 +46,32 @@ impl Local {
                 Some((*id, disk.locate(command.data_dir()?.join("member").to_str()?).ok()?))
             }
         };
-        Local {
-            room: place().and_then(|(id, path)| Some(Room::new(id, free_bytes(&path)?))),
-            quota: own.and_then(|(_, command)| command.quota_bytes()),
-        }
+        let places = place().into_iter().chain(running(all));
+        let mut rooms =
+            Vec::from_iter(places.filter_map(|(id, path)| Some(Room::new(id, free_bytes(&path)?))));
+        rooms.sort_by_key(|room| room.member != asked);
+        Local { rooms, quota: own.and_then(|(_, command)| command.quota_bytes()) }
     }
+}
+
+/// The data directories of the members whose processes this user can see, by their flags.
+fn running(all: &[Member]) -> impl Iterator<Item = (u64, PathBuf)> {
+    std::fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| {
+        let process = entry.path();
+        // Reading the flags waits for a process that hangs, so only those of etcd are read.
+        let program = std::fs::read_to_string(process.join("comm")).ok()?;
+        let line = program
+            .starts_with("etcd")
+            .then(|| std::fs::read_to_string(process.join("cmdline")))?;
+        let command = Command::new(line.ok()?.split('\0').map(str::to_owned).collect(), &[]);
+        let directory = command.flag("data-dir")?;
+        let base = process.join(if directory.starts_with('/') { "root" } else { "cwd" });
+        let id = member_of(&command, all)?;
+        Some((id, base.join(directory.trim_start_matches('/')).join("member")))
+    })
+}
+
+fn member_of(command: &Command, all: &[Member]) -> Option<u64> {
+    let urls = command.peer_urls();
+    Some(all.iter().find(|member| member.peer_urls.iter().any(|url| urls.contains(url)))?.id)
 }

@@ -67,9 +67,9 @@ impl<'a> Reclaim<'a> {
         let mut plan = Plan::new(&cluster, Some(&tally.space))?;
         if percent(plan.expected(source), quota) >= HIGH {
             plan.live_data = Some(format!(
-                "Live data takes {}, most of all {}. Delete some of it, or raise \
+                "Live data keeps {} in use, most of all {}. Delete some of it, or raise \
                  --quota-backend-bytes; see docs/runbooks/nospace.md",
-                text::bytes(tally.space.live_bytes()),
+                text::bytes(plan.expected(source)),
                 Vec::from_iter(tally.resources().iter().take(3).map(Row::summary)).join(", ")
             ));
         }
@@ -219,7 +219,7 @@ impl<'a> Reclaim<'a> {
     async fn disarm(&mut self, plan: &Plan) -> Result<String, Error> {
         let cluster = self.ready(READY_TIMEOUT).await?;
         let alarmed = cluster.alarmed("NOSPACE");
-        if alarmed.is_empty() || cluster.members.iter().any(|member| member.percent() >= FULL) {
+        if alarmed.is_empty() || cluster.voters().any(|member| member.percent() >= FULL) {
             return outcome(&cluster, plan);
         }
         let leader = self.leader(&cluster)?;
@@ -247,7 +247,7 @@ impl<'a> Reclaim<'a> {
             );
         }
         (self.say)("Disarmed the alarm NOSPACE; etcd accepts writes.".to_owned());
-        Ok(summary(&cluster, plan))
+        outcome(&self.ready(READY_TIMEOUT).await?, plan)
     }
 }
 
@@ -256,7 +256,13 @@ fn summary(cluster: &Cluster, plan: &Plan) -> String {
     let share = fullest.quota.filter(|quota| *quota > 0).map(|quota| {
         format!(", which is {} % of its quota of {}", fullest.percent(), text::bytes(quota))
     });
-    let learner = fullest.listed.is_learner.then(|| format!(". That is {fullest}, a learner"));
+    let learner = fullest.listed.is_learner.then(|| {
+        format!(
+            ". That is {fullest}, a learner, which etcd does not defragment. Remove it, or run \
+             `holdfast ctl member promote {:x}` and this command again",
+            fullest.listed.id
+        )
+    });
     let live = plan.live_data.as_ref().map(|text| format!(". {text}"));
     let more = String::from_iter([share, learner, live].into_iter().flatten());
     format!("The largest database has {}{more}", text::bytes(fullest.file_bytes()))

@@ -20,6 +20,7 @@ use tokio::time::{sleep, timeout};
 /// How long the rows of `top` may delay a notification, and the log may delay them.
 const TOP_TIMEOUT: Duration = Duration::from_secs(20);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+const TOP_INTRODUCTION: &str = ", most went to ";
 
 struct Examiner<'a> {
     context: &'a Context,
@@ -41,7 +42,7 @@ pub(super) async fn watch(context: &Context, link: &LogLink, care: &CareConfig) 
 #[holdfast_vault::boxed(?Send)]
 pub(super) async fn examine_once(context: &Context) {
     let care = CareConfig::of(&context.config).unwrap_or_default();
-    Examiner::new(context, &care).examine(&LogLink::default(), None).await;
+    Examiner::new(context, &care).examine(None, None).await;
 }
 
 #[holdfast_vault::boxed(?Send)]
@@ -57,7 +58,8 @@ async fn examine(context: &Context, link: &LogLink, care: &CareConfig, reclaimin
     loop {
         let is_due = due <= Instant::now();
         if is_due {
-            due = Instant::now() + timings.findings_poll;
+            // With the pause below and the examination itself, that is within a minute.
+            due = Instant::now() + timings.findings_poll * 3 / 4;
             examiner.measure_room().await;
         }
         // Only the agent that has told its hooks of a finding can tell them of its end.
@@ -74,7 +76,7 @@ async fn examine(context: &Context, link: &LogLink, care: &CareConfig, reclaimin
                 examiner.doctor.expect_election();
             }
             let failure = reclaiming.failure.borrow().clone();
-            examiner.examine(link, failure).await;
+            examiner.examine(Some(link), failure).await;
         }
         let inspector = &examiner.doctor.inspector;
         reclaiming.seen.send_replace((inspector.pressure(), inspector.revision()));
@@ -103,7 +105,8 @@ impl<'a> Examiner<'a> {
         }
     }
 
-    async fn examine(&mut self, link: &LogLink, failure: Option<Finding>) {
+    /// Only a daemon has a `link`.
+    async fn examine(&mut self, link: Option<&LogLink>, failure: Option<Finding>) {
         let outvoted = Vec::from_iter(self.context.outvoted().iter().filter_map(|one| one.alarm()));
         let mut known = Vec::from_iter(failure);
         known.extend(
@@ -119,6 +122,9 @@ impl<'a> Examiner<'a> {
                 Kind::Divergence.finding("backup", Severity::Unknown, &text)
             }));
         }
+        if link.is_some() {
+            self.doctor.hold_adopted();
+        }
         let mut report = self.doctor.examine_again(known).await;
         self.add_top(link, &mut report).await;
         let mut current = self.context.shared.lock();
@@ -133,17 +139,19 @@ impl<'a> Examiner<'a> {
     }
 
     /// Says in the first finding about space what fills etcd.
-    async fn add_top(&mut self, link: &LogLink, report: &mut Report) {
+    async fn add_top(&mut self, link: Option<&LogLink>, report: &mut Report) {
         let is_space = |found: &&Finding| Kind::Space.has(found) || Kind::Forecast.has(found);
         let ids = Vec::from_iter(report.needs().filter(is_space).map(Finding::id));
         if ids != self.top.0 && !ids.is_empty() {
-            if link.role() == Role::Active {
+            if let Some(link) = link.filter(|link| link.role() == Role::Active) {
                 let _ = timeout(FLUSH_TIMEOUT, link.flush(self.doctor.inspector.revision())).await;
             }
             let rows = timeout(TOP_TIMEOUT, top(self.context)).await;
             self.top.1 = rows.ok().and_then(Result::ok).unwrap_or_default();
         }
-        if let Some(first) = report.findings.iter_mut().find(|found| ids.contains(&found.id())) {
+        if let Some(first) = report.findings.iter_mut().find(|found| ids.contains(&found.id()))
+            && !first.text.contains(TOP_INTRODUCTION)
+        {
             first.text.push_str(&self.top.1);
         }
         self.top.0 = ids;
@@ -162,5 +170,5 @@ async fn top(context: &Context) -> Result<String, Error> {
     }
     let rows = Vec::from_iter(usage.resources.iter().take(3).map(Row::summary));
     rows.first().ok_or("the backup has no keys")?;
-    Ok(format!("; at revision {}, most went to {}", usage.revision, rows.join(", ")))
+    Ok(format!("; at revision {}{TOP_INTRODUCTION}{}", usage.revision, rows.join(", ")))
 }

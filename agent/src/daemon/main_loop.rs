@@ -197,11 +197,17 @@ impl Daemon {
         outage::remember(&self.context.shared);
         background.stop().await;
         self.save_state();
-        if was_active {
+        // Nobody keeps that figure current from now on.
+        let had_room = self.context.shared.lock().room.take().is_some();
+        if was_active || had_room && !self.link.is_outsider() {
             // With the last log object, so that its loss would show.
             self.log_end = None;
             self.status.suspend();
-            let plan = Plan { has_stopped: true, is_standby: false, ..self.plan(Timestamp::now()) };
+            let plan = Plan {
+                has_stopped: was_active,
+                is_standby: !was_active,
+                ..self.plan(Timestamp::now())
+            };
             let rounds = self.context.rounds();
             let writing = status::write_once(&self.context.shared, &rounds, plan);
             let _ = tokio::time::timeout(LAST_STATUS_LIMIT, writing).await;

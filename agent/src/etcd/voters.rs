@@ -177,8 +177,10 @@ pub(crate) async fn reach(
     let mut urls = Vec::from_iter(client.members().iter().map(|one| one.endpoint().to_owned()));
     urls.extend(advertised.filter(|url| client.member(url).is_err()));
     let reason = std::cell::RefCell::new("none of its URLs leads to it".to_owned());
-    let fail = |text: String| drop(reason.replace(text));
     let attempt = async |url: &String| {
+        // A configured endpoint may be that of another member.
+        let fail =
+            |text: String| drop(client_urls(voter).contains(url).then(|| reason.replace(text)));
         let member = match client.member(url) {
             Ok(configured) => configured.clone(),
             Err(_) => connect_to(config, vec![url.clone()], survey::MESSAGE_LIMIT_BYTES)

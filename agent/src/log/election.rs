@@ -23,6 +23,9 @@ const RENEW_EVERY: Duration = Duration::from_secs(1);
 /// How often an agent on standby looks at the lease.
 pub(super) const ASK_EVERY: Duration = Duration::from_millis(500);
 
+/// After NOSPACE, the writer has this time to get the lease before any other agent asks.
+pub(super) const HEAD_START: Duration = Duration::from_secs(5);
+
 /// An agent that has held the lease for so long has taken over.
 const TAKEOVER: Duration = Duration::from_secs(30);
 
@@ -52,11 +55,6 @@ impl Renewals {
             self.renewed = (moved < TAKEOVER).then(Instant::now);
             self.expiry = Some(expiry);
         }
-    }
-
-    /// Records other evidence that the writer is in this cluster.
-    pub(super) fn confirm(&mut self) {
-        self.renewed = Some(Instant::now());
     }
 
     /// Whether it was renewed a short time ago.

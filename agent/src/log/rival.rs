@@ -137,45 +137,58 @@ pub(crate) async fn evidence_against_successor(
 }
 
 /// The sign of life of a writer in another cluster, for a cluster with the same history so far: it
-/// may run on a copy of a member's disk. A writer in this cluster renews the lease. During NOSPACE
-/// it may have none, so its log must show where it is.
-pub(crate) async fn evidence_against_twin(
+/// may run on a copy of a member's disk. A writer in this cluster renews the lease.
+pub(super) async fn evidence_against_twin(
     context: &Context,
     vault: &mut Vault,
     client: &Client,
 ) -> Result<Option<String>, ChainError> {
-    let was_full = is_full(client).await;
     let Some(sign) = evidence(&context.config, vault).await? else { return Ok(None) };
-    let is_sibling = is_lease_renewed(client, vault).await.unwrap_or(false)
-        || (was_full || is_full(client).await)
-            && log_follows(&context.config, vault, client).await.unwrap_or(false);
-    Ok((!is_sibling).then_some(sign))
+    Ok((!is_lease_renewed(client, vault).await.unwrap_or(false)).then_some(sign))
 }
 
-async fn is_full(client: &Client) -> bool {
+/// The same for a snapshot. During NOSPACE the writer may have no lease, and a twin cannot be told
+/// from its own cluster. But a snapshot of exactly the log's state is right from either.
+pub(crate) async fn evidence_against_snapshot(
+    context: &Context,
+    vault: &mut Vault,
+    client: &Client,
+) -> Result<Option<String>, ChainError> {
+    let mut sign = None;
+    // The first new object may have been sealed before this cluster's last change.
+    for watches in 0..=2 {
+        let is_full = is_full(client).await;
+        if is_full && has_state_of_log(vault, client).await.unwrap_or(false) {
+            return Ok(None);
+        }
+        if watches == 2 {
+            break;
+        }
+        sign = evidence_against_twin(context, vault, client).await?;
+        if sign.is_none() || !is_full {
+            break;
+        }
+    }
+    Ok(sign)
+}
+
+pub(super) async fn is_full(client: &Client) -> bool {
     let status = client.maintenance().status(StatusRequest {}).await;
     status.is_ok_and(|status| alarmed_members(&status.get_ref().errors, "NOSPACE").count() > 0)
 }
 
-/// Whether the log soon has this cluster's revision, and nothing that this cluster lacks.
+/// Whether the log ends with this cluster's revision, records and compaction.
 #[holdfast_vault::boxed(?Send)]
-pub(super) async fn log_follows(
-    config: &Config,
-    vault: &mut Vault,
-    client: &Client,
-) -> Result<bool, LogError> {
-    let (member, header) = client.serving().await?;
-    let every = config.revision_log.unwrap_or_default().recovery_point;
-    let deadline = Instant::now() + every + LONGEST_LEASE;
-    while Instant::now() < deadline {
-        vault.refresh().await?;
-        let (end, _) = HistoryEnd::of(vault, &Log::list_ends(vault.chain()).await?).await?;
-        if end.revision >= header.revision {
-            return Ok(matches!(end.ask(member).await?, Continuity::Continues { .. }));
+async fn has_state_of_log(vault: &Vault, client: &Client) -> Result<bool, LogError> {
+    let (end, last) = HistoryEnd::of(vault, &Log::list_ends(vault.chain()).await?).await?;
+    let stored = vault.chain().catalogue().latest().map(|newest| newest.compact_revision);
+    let compacted = last.map(|last| last.message.compact_revision).max(stored);
+    Ok(match end.ask(client.serving().await?.0).await? {
+        Continuity::Continues { header, compact_revision } => {
+            header.revision == end.revision && Some(compact_revision) <= compacted
         }
-        tokio::time::sleep(ASK_EVERY).await;
-    }
-    Ok(false)
+        Continuity::Differs(_) => false,
+    })
 }
 
 /// Watches the log until even an idle cluster would have added to it, unless it is long overdue or

@@ -210,7 +210,7 @@ struct Pending {
     observations: Option<Vec<proto::Observation>>,
     /// The results that can end the problems of earlier versions.
     observed: Vec<Observation>,
-    /// Its figures go out with any write, but cause none.
+    /// Its figures go out with any write.
     care: Option<Report>,
     room: Option<Room>,
     plan: Plan,
@@ -271,7 +271,7 @@ impl StatusWriter {
             let is_due = known.as_ref().map(Pending::findings).unwrap_or_default()
                 != new.findings()
                 || known.as_ref().is_some_and(|known| known.is_suspended)
-                || known.as_ref().is_some_and(|known| known.care_ids() != new.care_ids())
+                || known.as_ref().is_some_and(|known| known.has_other_care(&new))
                 || !in_job
                     && known.as_ref().is_none_or(|known| {
                         (&known.status, &known.plan) != (&new.status, &new.plan)
@@ -357,8 +357,14 @@ impl Pending {
             .collect()
     }
 
-    fn care_ids(&self) -> (Option<Vec<String>>, Option<Room>) {
-        (self.care.as_ref().map(Report::ids), self.room)
+    /// Whether findings or the room differ, or the database's size by a fifth and a MiB.
+    fn has_other_care(&self, other: &Pending) -> bool {
+        let ids = |one: &Pending| one.care.as_ref().map(Report::ids);
+        let size = |one: &Pending| Some(one.care.as_ref()?.samples.last()?.file_bytes);
+        let [old, new] = [self, other].map(|one| size(one).unwrap_or(0));
+        ids(self) != ids(other)
+            || self.room != other.room
+            || old.abs_diff(new) > (old / 5).max(1 << 20)
     }
 
     /// Each lease is renewed twice before it ends.

@@ -77,7 +77,7 @@ impl Round<'_> {
             Ok(true) => None,
             _ if was_refused => Some(rival::EARLIER.to_owned()),
             Err(_) if !self.link.has_rival() => None,
-            _ => rival::evidence_against_twin(self.context, vault, &client).await?,
+            _ => rival::evidence_against_snapshot(self.context, vault, &client).await?,
         };
         let reason = "that agent does not hold the lease in this cluster".to_owned();
         match evidence {

@@ -58,7 +58,10 @@ impl Lock {
                 Err(status) => return Err(status),
             }
             if !std::mem::replace(&mut has_said, true) {
-                say(format!("Waiting for another defragmentation, which holds lease {ID:x}"));
+                say(format!(
+                    "Waiting for another defragmentation, which holds lease {ID:x}. If it was killed, \
+                     `holdfast ctl lease revoke {ID:x}` ends the wait"
+                ));
             }
             sleep(PAUSE).await;
         }

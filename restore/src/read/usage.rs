@@ -205,7 +205,7 @@ impl Usage {
         self.free_bytes = self.file_bytes.map(|file| file.saturating_sub(pages.unwrap_or(file)));
         let quotas = [sample.quota_bytes, facts.quota_bytes.max(0).unsigned_abs()];
         self.quota_bytes = quotas.into_iter().find(|quota| *quota > 0);
-        if self.file_bytes.is_some() && self.time_ms.saturating_sub(time_ms) > 60_000 {
+        if self.file_bytes.is_some() && self.since_ms.is_some() {
             self.notes.push(format!("the file was measured at {}", text::time(time_ms)));
         }
         Ok(())

@@ -554,7 +554,9 @@ impl Findings {
         let is_running = !status.has_stopped && now_ms < status.overdue_ms;
         let end_ms = if is_running { status.written_ms } else { now_ms };
         let oldest_ms = end_ms.saturating_sub(duration::millis(DEFAULT_AGE));
-        care::Report::of(status).filter(|report| report.time_ms > oldest_ms)
+        care::Report::of(status).filter(|report| {
+            report.time_ms > oldest_ms && (!status.has_stopped || report.needs().count() > 0)
+        })
     }
 
     /// Age of the newest snapshot.

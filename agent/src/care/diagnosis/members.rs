@@ -14,6 +14,7 @@ const QUORUM: &str = "quorum";
 pub(super) fn delay_ms(found: &Finding) -> i64 {
     match Kind::Members.has(found) {
         true if found.subject == COUNT => HOUR_MS,
+        true if found.subject == QUORUM => 2 * MINUTE_MS,
         true => 5 * MINUTE_MS,
         false => 0,
     }

@@ -1,6 +1,6 @@
 //! The database against its quota and its disk.
 
-use super::DAY_MS;
+use super::{DAY_MS, unchecked};
 use crate::care::cluster::{
     Cluster, DEFAULT_QUOTA, HIGH, MemberState, URGENT, needed_room, percent,
 };
@@ -9,17 +9,41 @@ use holdfast_restore::text::bytes;
 use holdfast_vault::care::Severity::{Unknown, Urgent, Warning};
 use holdfast_vault::care::{Finding, Sample};
 
-pub(super) fn findings(cluster: &Cluster, samples: &[Sample], now_ms: i64) -> Vec<Finding> {
+/// A finding from `before` ends only by a new figure of its member, and with a margin.
+pub(super) fn findings(
+    cluster: &Cluster,
+    samples: &[Sample],
+    before: &[Finding],
+    now_ms: i64,
+) -> Vec<Finding> {
     let Some(fullest) = cluster.fullest() else { return Vec::new() };
-    let mut found = Vec::from_iter(file(fullest));
-    found.extend(compaction(cluster, fullest, samples, now_ms));
+    let open = |kind: Kind, subject: &str| {
+        before.iter().find(|old| kind.has(old) && old.subject == subject && old.severity > Unknown)
+    };
+    // The members are alike, so one finding speaks for all. It stays with its member.
+    let files = cluster.members.iter().filter_map(|member| {
+        let old = open(Kind::Space, &subject(member));
+        let is_known = member.status.is_ok()
+            && (member.quota.is_some() || old.is_none_or(|old| old.severity < Urgent));
+        let found = if is_known { file(member) } else { old.map(unchecked) }?;
+        Some(((found.severity, old.is_some(), member.percent()), found))
+    });
+    let mut found = Vec::from_iter(files.max_by_key(|(rank, _)| *rank).map(|(_, found)| found));
+    let was_found = open(Kind::Compaction, Warning.name()).is_some();
+    found.extend(compaction(cluster, fullest, samples, was_found, now_ms));
     for member in &cluster.members {
-        let needed = needed_room(member.used_bytes());
-        let Some(room) = member.room.filter(|room| *room < needed) else { continue };
+        let (old, needed) = (open(Kind::Room, &subject(member)), needed_room(member.used_bytes()));
+        let Some(room) = member.room.filter(|_| member.status.is_ok() || old.is_none()) else {
+            found.extend(old.map(unchecked));
+            continue;
+        };
+        if room.saturating_sub(old.map_or(0, |_| needed / 4)) >= needed {
+            continue;
+        }
         let [room, needed] = [room, needed].map(bytes);
         let text =
             format!("the disk of {member} has {room} free, and a defragmentation needs {needed}");
-        let small = Kind::Room.finding(&format!("{:x}", member.listed.id), Warning, &text);
+        let small = Kind::Room.finding(&subject(member), Warning, &text);
         found.push(small.advise("free that disk; look for member/snap/db.tmp.* first"));
     }
     let unknown = cluster.members.iter().filter(|member| member.room.is_none());
@@ -32,6 +56,10 @@ pub(super) fn findings(cluster: &Cluster, samples: &[Sample], now_ms: i64) -> Ve
     found
 }
 
+fn subject(member: &MemberState) -> String {
+    format!("{:x}", member.listed.id)
+}
+
 fn file(member: &MemberState) -> Option<Finding> {
     let quota = member.quota.unwrap_or(DEFAULT_QUOTA);
     let share = percent(member.file_bytes(), quota);
@@ -41,11 +69,11 @@ fn file(member: &MemberState) -> Option<Finding> {
         "the database of {member} has {file}, which is {share} % of {whose} quota of {quota}, \
          with {used} in use"
     );
-    let found = |subject, severity| Kind::Space.finding(subject, severity, &text);
+    let found = |subject: &str, severity| Kind::Space.finding(subject, severity, &text);
     let advice = "run `holdfast reclaim`; `holdfast top` shows what fills it";
     match (member.quota, share) {
-        (Some(_), URGENT..) => Some(found("", Urgent).advise(advice)),
-        (_, HIGH..110) => Some(found("", Warning).advise(advice)),
+        (Some(_), URGENT..) => Some(found(&subject(member), Urgent).advise(advice)),
+        (_, HIGH..110) => Some(found(&subject(member), Warning).advise(advice)),
         (None, _) => Some(found("quota", Unknown).advise("give --quota, or set care.quota")),
         _ => None,
     }
@@ -56,11 +84,13 @@ fn compaction(
     cluster: &Cluster,
     member: &MemberState,
     samples: &[Sample],
+    was_found: bool,
     now_ms: i64,
 ) -> Option<Finding> {
     let revisions = (cluster.revision() - cluster.compact_revision).max(0).unsigned_abs();
     let keys = member.metrics.as_ref().map_or(0, |metrics| metrics.keys);
-    if percent(member.used_bytes(), member.quota?) < 50 || revisions < keys.saturating_mul(2) {
+    let share = percent(member.used_bytes(), member.quota.unwrap_or(DEFAULT_QUOTA));
+    if share < 25 || !was_found && (share < 50 || revisions < keys.saturating_mul(2)) {
         return None;
     }
     let is_same =
@@ -74,5 +104,5 @@ fn compaction(
     };
     let text = format!("etcd keeps {revisions} revisions, and {last}");
     let found = Kind::Compaction.finding(severity.name(), severity, &text);
-    Some(found.advise("start it with --auto-compaction-retention=1h, or set care.onNoSpace"))
+    Some(found.advise("start it with --auto-compaction-retention=1h"))
 }

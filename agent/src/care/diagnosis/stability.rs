@@ -30,6 +30,11 @@ struct Disk {
     slow: Option<(i64, Finding)>,
 }
 
+/// For how long such a finding stands; `None`: it is of another kind.
+pub(super) fn window_ms(found: &Finding) -> Option<i64> {
+    Kind::Disk.has(found).then_some(SLOW_FOR_MS).or(Kind::Elections.has(found).then_some(HOUR_MS))
+}
+
 impl Stability {
     pub(super) fn findings(
         &mut self,

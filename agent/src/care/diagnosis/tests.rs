@@ -54,7 +54,7 @@ fn only_a_lasting_silence_counts_and_ends_no_other_finding() {
     let both = "urgent members, warning space";
     assert_eq!(
         found,
-        expected([(0, "warning space"), (15, both), (20, "warning space"), (25, "")])
+        expected([(0, "warning space"), (12, both), (20, "warning space"), (25, "")])
     );
 }
 
@@ -93,4 +93,34 @@ fn a_day_without_a_compaction_counts_until_the_next_one() {
         Some(Cluster { compact_revision: 1 + minute / 1600, ..cluster })
     });
     assert_eq!(found, expected([(1500, "warning compaction"), (1600, "")]));
+}
+
+#[test]
+fn neither_its_members_silence_nor_a_small_change_ends_a_finding() {
+    let found = changes(9, |minute| {
+        let mut cluster = Cluster::example(100, 0);
+        let member = &mut cluster.members[1];
+        member.quota = Some(if minute < 8 { 110 << 20 } else { 0 });
+        member.room = Some(if minute < 8 { (127 + minute.unsigned_abs()) << 20 } else { 1 << 30 });
+        if (2..5).contains(&minute) {
+            (member.status, member.room) = (Err("down".to_owned()), None);
+        }
+        Some(cluster)
+    });
+    assert_eq!(found, expected([(0, "urgent space, warning room"), (8, "")]));
+}
+
+#[test]
+fn a_restart_ends_nothing_that_it_has_not_checked() {
+    let (mut memory, mut stored) = (Memory::default(), Report::default());
+    let kinds = [Kind::Certificate, Kind::Elections];
+    stored.findings = kinds.map(|kind| kind.finding("", Severity::Warning, "")).into();
+    memory.adopt(stored);
+    memory.hold(1);
+    let sound = Cluster::example(1, 1);
+    let counts =
+        [(Err("down"), 1), (Ok(&sound), 2), (Ok(&sound), HOUR_MS + 1)].map(|(cluster, now_ms)| {
+            memory.diagnose(cluster, Vec::new(), true, now_ms).needs().count()
+        });
+    assert_eq!(counts, [2, 1, 0]);
 }

@@ -44,8 +44,11 @@ pub(super) fn obstacle(cluster: &Cluster) -> Option<String> {
         Some("the members differ, or etcd has the alarm CORRUPT".to_owned())
     } else if let Some(busy) = cluster.members.iter().find(is_busy) {
         Some(format!("{busy} is being defragmented"))
-    } else if let Some(silence) = cluster.voters().find_map(MemberState::silence) {
-        Some(silence)
+    } else if let Some(silent) = cluster.voters().find(|member| member.silence().is_some()) {
+        let (silence, id) = (silent.silence()?, silent.listed.id);
+        Some(format!(
+            "{silence}. If it is lost for good, first run `holdfast ctl member remove {id:x}`"
+        ))
     } else {
         let disagree = cluster.voters().any(|member| Some(member.leader()) != leader);
         disagree.then(|| "the members name different leaders".to_owned())
@@ -74,7 +77,10 @@ fn compaction(space: &Space, packed: u64, quota: u64) -> Option<(i64, u64)> {
         space.compaction(scale(packed.saturating_sub(goal), space.total_bytes(), packed));
     let freed = scale(freed, packed, space.total_bytes());
     let least = match percent(packed, quota) {
-        _ if percent(space.live_bytes(), quota) >= FULL => return None,
+        // The estimate may be a little too high.
+        _ if percent(live, quota) > FULL || percent(space.live_bytes(), quota) >= FULL => {
+            return None;
+        }
         FULL.. => 1,
         HIGH.. => 5,
         _ => return None,
@@ -107,6 +113,7 @@ impl Plan {
                 continue;
             }
             plan.check_room(member)?;
+            plan.suffices &= percent(plan.expected(member), member.quota.unwrap_or(0)) <= FULL;
             let [file, expected] = [member.file_bytes(), plan.expected(member)].map(bytes);
             let line = format!("Defragment {member}, from {file} to about {expected}.");
             plan.members.push((member.listed.id, line));
@@ -123,8 +130,12 @@ impl Plan {
             }
         }
         if let Some(largest) = unmeasured.iter().map(|member| plan.expected(member)).max() {
-            plan.doubts.push(format!(
-                "the free disk space of {} is not known; check with `df` that there is {}",
+            // Upstream leaves a partial copy behind, and then crashes on the full disk.
+            let is_risk = unmeasured.iter().any(|member| member.blocks());
+            let list = if is_risk { &mut plan.risks } else { &mut plan.doubts };
+            list.push(format!(
+                "the free disk space of {} is not known; check with `df` that there is {}, or set \
+                 care.dataDir on each node",
                 cluster.names(unmeasured.iter().map(|member| member.listed.id)),
                 bytes(needed_room(largest))
             ));
@@ -155,7 +166,10 @@ impl Plan {
         let needed = needed_room(self.expected(member));
         let Some(room) = member.room.filter(|room| *room < needed) else { return Ok(()) };
         let [room, needed] = [room, needed].map(bytes);
-        Err(format!("the disk of {member} has {room} free, and its defragmentation needs {needed}"))
+        Err(format!(
+            "the disk of {member} has {room} free, and its defragmentation needs {needed}; once that \
+             is free, run this on its node"
+        ))
     }
 
     /// Whether it changes the database, and so needs a backup.
@@ -213,8 +227,18 @@ mod tests {
         let sizes = [(90, 1), (400, 230), (400, 210), (760, 700), (760, 680)];
         assert_eq!(sizes.map(|size| plan(size).members.len()), [0, 0, 3, 0, 3]);
         let mut cluster = Cluster::example(400, 100);
+        cluster.members[2].room = None;
+        assert!(Plan::new(&cluster, None).unwrap().risks[0].contains("care.dataDir"));
         cluster.members[2].room = Some(240 << 20);
         assert!(Plan::new(&cluster, None).unwrap_err().contains("m3"));
+    }
+
+    #[test]
+    fn history_stays_if_the_pages_of_the_live_data_fill_the_quota() {
+        let mut space = Space::default();
+        (0..1000)
+            .for_each(|revision| space.add(revision, 1450, if revision > 970 { 1450 } else { 0 }));
+        assert_eq!(compaction(&space, space.packed_bytes(), space.packed_bytes()), None);
     }
 
     #[test]

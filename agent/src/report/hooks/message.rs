@@ -1,6 +1,7 @@
 //! The message that hooks get, and the decision when to send one. No input or output happens here.
 
 use crate::config::Config;
+use crate::report::care::Kind;
 use crate::report::health::Problem;
 use crate::report::state::AgentState;
 use holdfast_vault::care::{Finding, Severity};
@@ -170,8 +171,13 @@ impl HookStatus {
         let (mut by_kind, mut all) = (BTreeMap::<String, String>::new(), Vec::new());
         for found in findings.iter().filter(|found| found.severity > Severity::Unknown) {
             let urgent = (found.severity == Severity::Urgent).then_some(URGENT);
+            // One renewal or one `reclaim` ends all findings of these kinds.
+            let is_shared = Kind::Certificate.has(found) || Kind::Space.has(found);
+            let name =
+                format!("care-{}-{}", found.kind, if is_shared { "" } else { &found.subject });
             for suffix in [""].into_iter().chain(urgent) {
-                let texts = by_kind.entry(format!("care-{}{suffix}", found.kind)).or_default();
+                let texts =
+                    by_kind.entry(format!("{}{suffix}", name.trim_end_matches('-'))).or_default();
                 texts.push_str(if texts.is_empty() { "" } else { ". Also: " });
                 texts.push_str(&found.to_string());
             }
@@ -300,6 +306,22 @@ mod tests {
         );
         assert_eq!(reported(&["drill", "rounds"], &["rounds"]), None, "one problem is left");
         assert_eq!(reported(&["rounds"], &[]), Some(Event::Recovery));
+    }
+
+    #[test]
+    fn a_second_alarm_and_urgency_are_news_but_what_is_unknown_is_not() {
+        let care = |found: &[(&str, Severity)]| {
+            let found =
+                found.iter().map(|(name, severity)| Kind::Alarm.finding(name, *severity, ""));
+            status(&[], false).of_care(&Vec::from_iter(found))
+        };
+        let [low, high] =
+            [Severity::Warning, Severity::Urgent].map(|severity| ("NOSPACE", severity));
+        let after = |before, now: &[_]| event(&care(&[before]).kinds, &care(now));
+        assert_eq!(after(low, &[high]), Some(Event::Failure));
+        assert_eq!(after(high, &[high, ("CORRUPT", Severity::Urgent)]), Some(Event::Failure));
+        assert_eq!(after(high, &[low, ("CORRUPT", Severity::Unknown)]), None);
+        assert_eq!(after(high, &[]), Some(Event::Recovery));
     }
 
     #[test]

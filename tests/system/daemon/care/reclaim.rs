@@ -4,12 +4,13 @@ use super::super::logged::{ACTIVE, active, delete, reconfigure, write};
 use super::super::recorded::configured;
 use super::{Agent, Etcd, QUOTA_BYTES, Rig, delay, hears};
 use holdfast_tests::contents;
-use holdfast_tests::etcd::BUNDLED;
+use holdfast_tests::etcd::{BUNDLED, Options};
 use holdfast_tests::objects::Random;
 use holdfast_tests::workload::until;
 use jiff::Timestamp;
 
 const UNTIL_REFUSED: i64 = 1000;
+const WATCHES: &str = "Another agent writes the revision log during NOSPACE.";
 const AUTOMATIC: &str = "care: {onNoSpace: true}\n";
 
 async fn one_command(version: &str) {
@@ -90,19 +91,42 @@ async fn the_log_goes_on_during_nospace_with_one_writer() {
     let mut first = active(&rig.site).await;
     let mut second = Agent::start(&neighbour, &[]);
     first.stored(write(&client, [delete("/app/state/0")]).await).await;
-    second.logged("role=Standby").await;
+    second.logged(WATCHES).await;
     neighbour.back_up().await;
     assert_eq!(second.metric(ACTIVE), Some(0.0));
     drop(first);
     second.stored(write(&client, [delete("/app/state/1")]).await).await;
     let mut first = Agent::start(&rig.site, &[]);
-    first.logged("role=Standby").await;
+    first.logged(WATCHES).await;
     assert!(configured(&rig.site, "reclaim --yes").await.succeeded);
-    rig.write().await;
+    second.stored(rig.write().await).await;
+    first.logged("role=Standby").await;
     for agent in [&mut first, &mut second] {
         agent.says(200, "ok").await;
         assert!(!agent.log().contains("--take-over"));
     }
+}
+
+#[tokio::test]
+async fn a_copy_of_a_full_cluster_does_not_get_the_vault_by_a_reclaim() {
+    let mut rig = Rig::start(holdfast_peers::any_etcd(), 1, "").await;
+    rig.fill(9, UNTIL_REFUSED).await;
+    let (site, member) = (rig.site.neighbour(), &mut rig.cluster.members[0]);
+    member.stop().await;
+    crate::changes::copy_folder(member.data_dir(), &site.path("copy"));
+    member.boot().await;
+    let options = Options { extra: member.flags().clone(), ..Options::new(member.version()) };
+    let copy = Etcd::start_with(options.with_data_dir(&site.path("copy"))).await;
+    reconfigure(&site, &rig.etcd().endpoint(), &copy.endpoint());
+    let mut own = active(&rig.site).await;
+    let mut other = Agent::start(&site, &[]);
+    other.logged(WATCHES).await;
+    assert!(configured(&site, "reclaim --yes").await.succeeded);
+    write(&copy.client(), [delete("first")]).await;
+    other.says(503, "--take-over").await;
+    assert!(configured(&rig.site, "reclaim --yes").await.succeeded);
+    own.stored(rig.write().await).await;
+    assert_eq!(configured(&rig.site, "get first").await.out, "1");
 }
 
 /// When each defragmentation began and ended, by the member's own log.
