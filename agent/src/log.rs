@@ -196,6 +196,7 @@ async fn open(context: &Context, config: RevisionLogConfig) -> (Vault, LogSpool)
 
 impl Log<'_> {
     fn set_role(&self, role: Role) {
+        self.link.has_writer_without_lease.send_replace(false);
         if self.link.role.send_replace(role) != role {
             tracing::info!(?role, "This agent's part in the revision log has changed.");
         }
@@ -260,6 +261,7 @@ impl Log<'_> {
             return Ok(answer != Grant::Taken);
         }
         self.set_role(Role::Undecided);
+        self.link.has_writer_without_lease.send_replace(true);
         loop {
             let epoch = vault.head().epoch;
             let sign = rival::evidence(&self.context.config, vault).await?;

@@ -156,11 +156,10 @@ impl<'a> Reclaim<'a> {
         // Another run may have done the work while this one waited.
         let compaction = plan.compaction.map(|(revision, _)| revision);
         let compaction = compaction.filter(|revision| *revision > cluster.compact_revision);
-        let leader = self.leader(&cluster)?;
         if let Some(backup) = backup.filter(|_| plan.frees_space()) {
-            let taken = backup.take(&leader, plan.revision, compaction.unwrap_or(0)).await;
-            let number = taken.map_err(|error| format!("nothing was changed: {error}"))?;
-            (self.say)(format!("Took snapshot {number}."));
+            let client = self.connect(&self.inspector.etcd, &cluster)?;
+            let taken = backup.take(&client, plan.revision, compaction.unwrap_or(0)).await;
+            (self.say)(taken.map_err(|error| format!("nothing was changed: {error}"))?);
         }
         let Some(revision) = compaction else { return Ok(()) };
         // Each member deletes the records by itself, and answers or refuses only after that.

@@ -24,6 +24,8 @@ pub struct LogLink {
     pub(crate) has_loss: Sender<bool>,
     /// Whether another cluster writes the log, or this agent is finding that out.
     pub(super) has_rival: Sender<bool>,
+    /// Whether another agent writes the log without the lease, as during NOSPACE.
+    pub(crate) has_writer_without_lease: Sender<bool>,
     /// etcd's cluster id and raft term, as the watch last saw them.
     pub(super) source: Sender<(u64, u64)>,
     /// The revision up to which a round needs the log.

@@ -5,11 +5,9 @@
 //! cannot show that it lives, so a newcomer may get in; one that has run all the time then wins the
 //! vault back. A refusal is kept in the agent's state, and no silence of the writer ends it.
 
-use super::LogError;
 use super::election::{ASK_EVERY, Lease, Renewals};
 use crate::config::{Config, RevisionLogConfig};
 use crate::context::Context;
-use crate::etcd::continuity::{Continuity, HistoryEnd};
 use crate::etcd::member::alarmed_members;
 use crate::report::health::keeps_schedule;
 use crate::report::state::{AgentState, ClusterMark};
@@ -138,7 +136,7 @@ pub(crate) async fn evidence_against_successor(
 
 /// The sign of life of a writer in another cluster, for a cluster with the same history so far: it
 /// may run on a copy of a member's disk. A writer in this cluster renews the lease.
-pub(super) async fn evidence_against_twin(
+pub(crate) async fn evidence_against_twin(
     context: &Context,
     vault: &mut Vault,
     client: &Client,
@@ -147,48 +145,11 @@ pub(super) async fn evidence_against_twin(
     Ok((!is_lease_renewed(client, vault).await.unwrap_or(false)).then_some(sign))
 }
 
-/// The same for a snapshot. During NOSPACE the writer may have no lease, and a twin cannot be told
-/// from its own cluster. But a snapshot of exactly the log's state is right from either.
-pub(crate) async fn evidence_against_snapshot(
-    context: &Context,
-    vault: &mut Vault,
-    client: &Client,
-) -> Result<Option<String>, ChainError> {
-    let mut sign = None;
-    // The first new object may have been sealed before this cluster's last change.
-    for watches in 0..=2 {
-        let is_full = is_full(client).await;
-        if is_full && has_state_of_log(vault, client).await.unwrap_or(false) {
-            return Ok(None);
-        }
-        if watches == 2 {
-            break;
-        }
-        sign = evidence_against_twin(context, vault, client).await?;
-        if sign.is_none() || !is_full {
-            break;
-        }
-    }
-    Ok(sign)
-}
-
-pub(super) async fn is_full(client: &Client) -> bool {
+/// Whether etcd has the alarm NOSPACE. The log's writer may have no lease then, and nothing else
+/// tells its cluster from a twin.
+pub(crate) async fn is_full(client: &Client) -> bool {
     let status = client.maintenance().status(StatusRequest {}).await;
     status.is_ok_and(|status| alarmed_members(&status.get_ref().errors, "NOSPACE").count() > 0)
-}
-
-/// Whether the log ends with this cluster's revision, records and compaction.
-#[holdfast_vault::boxed(?Send)]
-async fn has_state_of_log(vault: &Vault, client: &Client) -> Result<bool, LogError> {
-    let (end, last) = HistoryEnd::of(vault, &Log::list_ends(vault.chain()).await?).await?;
-    let stored = vault.chain().catalogue().latest().map(|newest| newest.compact_revision);
-    let compacted = last.map(|last| last.message.compact_revision).max(stored);
-    Ok(match end.ask(client.serving().await?.0).await? {
-        Continuity::Continues { header, compact_revision } => {
-            header.revision == end.revision && Some(compact_revision) <= compacted
-        }
-        Continuity::Differs(_) => false,
-    })
 }
 
 /// Watches the log until even an idle cluster would have added to it, unless it is long overdue or

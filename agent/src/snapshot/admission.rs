@@ -3,7 +3,7 @@
 use super::recognition::Recognition;
 use super::take::{Content, Target};
 use super::{MemberSnapshot, Round, RoundError};
-use crate::etcd::member::MemberStatus;
+use crate::etcd::member::{Candidate, MemberStatus, NoMember};
 use crate::log::Role;
 use crate::log::rival::{self, Rule};
 use crate::report::alarm::{Alarm, AlarmId};
@@ -73,15 +73,24 @@ impl Round<'_> {
         }
         let refused = ClusterMark { is_twin: true, ..mark(vault, &choice.status) };
         let was_refused = earlier.is_some_and(|earlier| earlier.lineage == refused.lineage);
+        let was_full = rival::is_full(&client).await;
         let evidence = match rival::is_lease_renewed(&client, vault).await {
             Ok(true) => None,
             _ if was_refused => Some(rival::EARLIER.to_owned()),
             Err(_) if !self.link.has_rival() => None,
-            _ => rival::evidence_against_snapshot(self.context, vault, &client).await?,
+            _ => rival::evidence_against_twin(self.context, vault, &client).await?,
         };
         let reason = "that agent does not hold the lease in this cluster".to_owned();
         match evidence {
             Some(_) if self.takes_over => Ok(Some(reason)),
+            Some(evidence) if was_full && !was_refused => {
+                let reason = format!(
+                    "during NOSPACE, only the agent that writes the revision log takes one \
+                     ({evidence}); run `holdfast reclaim`"
+                );
+                let member = Candidate { endpoint: choice.endpoint, reason, usable: false };
+                Err(NoMember::NoneUsable(vec![member]).into())
+            }
             Some(evidence) => Err(RoundError::StillWritten { evidence, reason, refused }),
             None => Ok(None),
         }

@@ -1,8 +1,8 @@
 //! When the database will reach its quota.
 //!
 //! The space in use rises and falls with each compaction, so only its lows count. A window is cut
-//! into thirds, each with a whole cycle. The forecast takes the smaller of the two rises between
-//! their lows, so that one large import is no trend.
+//! into quarters, each with a whole cycle. The forecast takes the smallest of the three rises
+//! between their lows, because one large import can cause two of them.
 
 use super::{DAY_MS, HOUR_MS, MINUTE_MS};
 use crate::care::cluster::Cluster;
@@ -45,7 +45,7 @@ pub(super) fn finding(samples: &[Sample], before: &[Finding]) -> Option<Finding>
     let known = WINDOWS_MS
         .map(|(window_ms, horizon_ms)| Some((hourly_rise(samples, window_ms)?, horizon_ms)));
     if known.iter().all(Option::is_none) {
-        let text = "how fast the database grows: an agent must watch it for an hour, and for three \
+        let text = "how fast the database grows: an agent must watch it for an hour, and for four \
                     compactions";
         return Some(Kind::Forecast.finding("samples", Severity::Unknown, text));
     }
@@ -68,21 +68,26 @@ pub(super) fn finding(samples: &[Sample], before: &[Finding]) -> Option<Finding>
 
 /// `None`: the samples do not cover the window, or it is too short for the compactions.
 fn hourly_rise(samples: &[Sample], window_ms: i64) -> Option<u64> {
-    let (last, third_ms) = (samples.last()?, window_ms / 3);
-    let in_third = |sample: &Sample| (last.time_ms - sample.time_ms) / third_ms;
+    let (last, quarter_ms) = (samples.last()?, window_ms / 4);
+    let in_quarter = |sample: &Sample| (last.time_ms - sample.time_ms) / quarter_ms;
     let compactions =
         samples.windows(2).filter(|pair| pair[0].compact_revision != pair[1].compact_revision);
-    let compactions = Vec::from_iter(compactions.map(|pair| in_third(&pair[1])));
-    let has_cycles = (0..3).all(|third| compactions.contains(&third));
+    let compactions = Vec::from_iter(compactions.map(|pair| in_quarter(&pair[1])));
+    let has_cycles = (0..4).all(|quarter| compactions.contains(&quarter));
     // Compactions that have stopped for three windows will not come in time.
-    let watched = in_third(samples.first()?);
-    let has_none = last.compact_revision == 0 || *compactions.last().unwrap_or(&watched) >= 9;
-    if watched < 3 || !has_cycles && !has_none {
+    let watched = in_quarter(samples.first()?);
+    let has_none = last.compact_revision == 0 || *compactions.last().unwrap_or(&watched) >= 12;
+    if watched < 4 || !has_cycles && !has_none {
         return None;
     }
-    let low = |third| {
-        samples.iter().filter(|sample| in_third(sample) == third).map(|one| one.used_bytes).min()
+    let low = |quarter| {
+        samples
+            .iter()
+            .filter(|sample| in_quarter(sample) == quarter)
+            .map(|one| one.used_bytes)
+            .min()
     };
-    let rise = low(0)?.saturating_sub(low(1)?).min(low(1)?.saturating_sub(low(2)?));
-    Some(rise.saturating_mul(HOUR_MS.unsigned_abs()) / third_ms.unsigned_abs())
+    let lows = [low(0)?, low(1)?, low(2)?, low(3)?];
+    let rise = lows.windows(2).map(|pair| pair[0].saturating_sub(pair[1])).min()?;
+    Some(rise.saturating_mul(HOUR_MS.unsigned_abs()) / quarter_ms.unsigned_abs())
 }

@@ -1,3 +1,5 @@
+//! Series of examinations, one each minute.
+
 use super::*;
 use holdfast_api::etcdserverpb::ResponseHeader;
 

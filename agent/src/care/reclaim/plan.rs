@@ -205,10 +205,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_full_database_loses_only_the_history_that_it_must(used in 1..1000_i64, share in 0..=100_i64) {
+        fn a_full_database_loses_only_the_history_that_it_must(
+            used in 1..1000_i64, share in 0..=100_i64,
+        ) {
             let live = (used * share / 100).max(1);
             let alarm = vec!["memberID:1 alarm:NOSPACE".to_owned()];
-            let cluster = Cluster::example(1000, used).with(|status| status.errors.clone_from(&alarm));
+            let cluster =
+                Cluster::example(1000, used).with(|status| status.errors.clone_from(&alarm));
             let plan = Plan::new(&cluster, Some(&space(live, used - live))).unwrap();
             let left = used - plan.compaction.map_or(0, |(revision, _)| revision - live);
             if used < 750 || live >= 900 {

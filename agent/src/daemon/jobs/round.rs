@@ -128,7 +128,9 @@ impl Worker {
                 || self.keyless.earlier.has_unmarked
                 || *self.link.has_loss.borrow()
         };
-        if has_problems || self.request.is_some() || self.link.role() != Role::Standby {
+        let waits =
+            self.link.role() == Role::Standby || *self.link.has_writer_without_lease.borrow();
+        if has_problems || self.request.is_some() || !waits {
             return Ok(None);
         }
         let (rounds, now) = (self.context.rounds(), Timestamp::now());

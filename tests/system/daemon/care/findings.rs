@@ -62,7 +62,11 @@ async fn a_certificate_that_ends_behind_an_open_connection_is_found_on_both_port
 #[tokio::test]
 #[ignore = "needs upstream's etcd"]
 async fn a_slow_disk_is_told_while_writes_succeed() {
-    let rig = Rig::start("3.6", 3, "").await;
+    let mut rig = Rig::start("3.6", 3, "").await;
+    let member = &mut rig.cluster.members[2];
+    member.stop().await;
+    member.flags().clear();
+    member.boot().await;
     rig.cluster.elect(0).await;
     let mut agent = active(&rig.site).await;
     let _slow = delay(&rig.cluster.members[2], "fdatasync", "700ms").await;

@@ -92,7 +92,7 @@ async fn the_log_goes_on_during_nospace_with_one_writer() {
     let mut second = Agent::start(&neighbour, &[]);
     first.stored(write(&client, [delete("/app/state/0")]).await).await;
     second.logged(WATCHES).await;
-    neighbour.back_up().await;
+    assert!(configured(&neighbour, "backup").await.err.contains("during NOSPACE"));
     assert_eq!(second.metric(ACTIVE), Some(0.0));
     drop(first);
     second.stored(write(&client, [delete("/app/state/1")]).await).await;
@@ -121,12 +121,16 @@ async fn a_copy_of_a_full_cluster_does_not_get_the_vault_by_a_reclaim() {
     let mut own = active(&rig.site).await;
     let mut other = Agent::start(&site, &[]);
     other.logged(WATCHES).await;
+    let snapshots = rig.site.snapshots().await.len();
+    own.stored(rig.revision().await).await;
     assert!(configured(&site, "reclaim --yes").await.succeeded);
+    assert_eq!(rig.site.snapshots().await.len(), snapshots);
     write(&copy.client(), [delete("first")]).await;
     other.says(503, "--take-over").await;
     assert!(configured(&rig.site, "reclaim --yes").await.succeeded);
     own.stored(rig.write().await).await;
     assert_eq!(configured(&rig.site, "get first").await.out, "1");
+    assert!(!own.log().contains("history differs"));
 }
 
 /// When each defragmentation began and ended, by the member's own log.
@@ -146,7 +150,7 @@ fn defragmentations(member: &Etcd) -> Vec<(Timestamp, Timestamp)> {
 async fn agents_that_race_or_die_never_defragment_two_members_at_once() {
     let seed: usize = std::env::var("HOLDFAST_SEED").map_or(2, |text| text.parse().unwrap());
     let steps = [
-        ("Took snapshot", 1),
+        ("Reclaiming space.", 1),
         ("Compacted the history", 1),
         ("Defragmenting member", 1),
         ("Defragmenting member", 2),
