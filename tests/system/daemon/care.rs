@@ -40,19 +40,31 @@ impl Rig {
         eventually(async || contents::revision(&self.etcd().client()).await).await
     }
 
-    /// Writes so many keys in turn, until the file has this share of the quota or etcd refuses.
+    /// Writes so many keys in turn, until a file has this share of the quota or etcd refuses.
     async fn fill(&self, keys: u64, percent: i64) {
-        let client = self.etcd().client();
-        for number in 0.. {
+        let (client, all) = (self.etcd().client(), self.cluster.client());
+        for number in self.revision().await.unsigned_abs().. {
             let key = format!("/app/state/{}", number % keys).into();
             let request = PutRequest { key, value: vec![7; 50_000], ..PutRequest::default() };
             if client.kv().put(request).await.is_err_and(|why| why.message().contains("space")) {
-                return until("the alarm", || self.has_alarm()).await;
-            }
-            if self.etcd().status().await.db_size * 100 >= QUOTA_BYTES * percent {
                 return;
             }
+            for member in all.members() {
+                if member.status().await.is_ok_and(|own| own.db_size * 100 >= QUOTA_BYTES * percent)
+                {
+                    return;
+                }
+            }
         }
+    }
+
+    /// The same up to NOSPACE. bbolt leaves up to a third of its pages free, so each member is
+    /// defragmented once on the way.
+    async fn overfill(&self, keys: u64) {
+        self.fill(keys, 88).await;
+        self.etcd().ctl(&["defrag", "--cluster", "--command-timeout=1m"]);
+        self.fill(keys, 1000).await;
+        until("the alarm", || self.has_alarm()).await;
     }
 
     fn has_alarm(&self) -> bool {

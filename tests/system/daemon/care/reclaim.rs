@@ -9,13 +9,12 @@ use holdfast_tests::objects::Random;
 use holdfast_tests::workload::until;
 use jiff::Timestamp;
 
-const UNTIL_REFUSED: i64 = 1000;
 const WATCHES: &str = "Another agent writes the revision log during NOSPACE.";
 const AUTOMATIC: &str = "care: {onNoSpace: true}\n";
 
 async fn one_command(version: &str) {
     let rig = Rig::start(version, 3, "").await;
-    rig.fill(1, UNTIL_REFUSED).await;
+    rig.overfill(1).await;
     let before = contents::read(&rig.etcd().client()).await.unwrap();
     assert!(configured(&rig.site, "doctor").await.out.contains("alarm NOSPACE"));
     let asked = configured(&rig.site, "reclaim").await;
@@ -53,7 +52,7 @@ async fn one_command_ends_nospace_of_upstream() {
 #[tokio::test]
 async fn live_data_is_named_and_kept_also_without_a_vault() {
     let mut rig = Rig::start(holdfast_peers::any_etcd(), 1, "").await;
-    rig.fill(u64::MAX, UNTIL_REFUSED).await;
+    rig.overfill(u64::MAX).await;
     // A defragmentation alone would pack it below the old quota.
     let member = &mut rig.cluster.members[0];
     member.stop().await;
@@ -70,7 +69,7 @@ async fn live_data_is_named_and_kept_also_without_a_vault() {
 #[tokio::test]
 async fn nothing_is_compacted_for_another_vault_or_without_the_store() {
     let (rig, other) = tokio::join!(Rig::start(BUNDLED, 1, AUTOMATIC), Rig::start(BUNDLED, 1, ""));
-    rig.fill(1, UNTIL_REFUSED).await;
+    rig.overfill(1).await;
     reconfigure(&other.site, "revisionLog:\n  recoveryPoint: 1s\n", "");
     let line = format!("reclaim --yes --endpoints {}", rig.etcd().endpoint());
     assert!(configured(&other.site, &line).await.err.contains("another cluster"));
@@ -87,7 +86,7 @@ async fn nothing_is_compacted_for_another_vault_or_without_the_store() {
 async fn the_log_goes_on_during_nospace_with_one_writer() {
     let rig = Rig::start(holdfast_peers::any_etcd(), 1, "").await;
     let (client, neighbour) = (rig.etcd().client(), rig.site.neighbour());
-    rig.fill(9, UNTIL_REFUSED).await;
+    rig.overfill(9).await;
     let mut first = active(&rig.site).await;
     let mut second = Agent::start(&neighbour, &[]);
     first.stored(write(&client, [delete("/app/state/0")]).await).await;
@@ -110,7 +109,7 @@ async fn the_log_goes_on_during_nospace_with_one_writer() {
 #[tokio::test]
 async fn a_copy_of_a_full_cluster_does_not_get_the_vault_by_a_reclaim() {
     let mut rig = Rig::start(holdfast_peers::any_etcd(), 1, "").await;
-    rig.fill(9, UNTIL_REFUSED).await;
+    rig.overfill(9).await;
     let (site, member) = (rig.site.neighbour(), &mut rig.cluster.members[0]);
     member.stop().await;
     crate::changes::copy_folder(member.data_dir(), &site.path("copy"));
@@ -163,7 +162,7 @@ async fn agents_that_race_or_die_never_defragment_two_members_at_once() {
         // Without the log no agent stands by.
         reconfigure(&rig.site, "revisionLog:\n  recoveryPoint: 1s\n", "");
     }
-    rig.fill(1, UNTIL_REFUSED).await;
+    rig.overfill(1).await;
     let slow = rig.cluster.members.iter().map(|member| delay(member, "/^rename", "3s"));
     let _slow = futures::future::join_all(slow).await;
     let neighbour = rig.site.neighbour();
@@ -178,5 +177,5 @@ async fn agents_that_race_or_die_never_defragment_two_members_at_once() {
     assert!(rig.revision().await < rig.write().await);
     let mut all = Vec::from_iter(rig.cluster.members.iter().flat_map(defragmentations));
     all.sort();
-    assert!(all.len() >= 3 && all.windows(2).all(|pair| pair[0].1 <= pair[1].0), "{all:?}");
+    assert!(all.len() >= 6 && all.windows(2).all(|pair| pair[0].1 <= pair[1].0), "{all:?}");
 }
