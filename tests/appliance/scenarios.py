@@ -511,6 +511,16 @@ def different_data() -> None:
     third.retries("member", "join")
 
 
+def history_beyond_the_quota() -> None:
+    cluster = Cluster(3)
+    cluster.flags = ["--quota-backend-bytes=4000000"]
+    cluster.begin()
+    first = cluster.members[0]
+    for _ in range(100):
+        wait_for("a write", lambda: first.call("kv/put", key=b"large", value=bytes(100_000)))
+    assert cluster.acknowledged() <= first.keys()
+
+
 def full_volume_and_quota() -> None:
     cluster = Cluster(3)
     cluster.flags = ["--quota-backend-bytes=1000000"]
@@ -578,4 +588,4 @@ ROWS = [one_lost, all_lost, newer_survivor, older_survivor, sound_data, founding
 OTHERS = [growing_and_shrinking, declared_lost, last_writes_and_going_back, moving_in,
           rolled_back_alone, rolled_back_follower, wrong_volume, same_installation,
           vault_created_again, full_volume_and_quota, damaged_vault, new_vault, same_revision,
-          damaged_last_snapshot, late_log_object, different_data]
+          damaged_last_snapshot, late_log_object, different_data, history_beyond_the_quota]

@@ -311,3 +311,13 @@ fn utf_8_and_utf_16_files_are_read_with_any_line_ends() {
     let error = Config::load(&path).unwrap_err().to_string();
     assert!(error.contains("brackets"), "{error}");
 }
+
+#[test]
+fn care_is_read_beside_the_other_sections_and_as_strictly() {
+    let read =
+        |care: &str| Config::parse_with_care(format!("{SMALL}{care}").as_bytes(), "a".as_ref());
+    let (config, care) = read("care: {onNoSpace: off}\nlisten: :1\n").unwrap();
+    assert!(config.listen.is_some() && care.unwrap().on_no_space == Some(false));
+    assert!(read("care: {onNospace: true}").unwrap_err().to_string().contains("onNoSpace"));
+    assert!(read("care: {reclaim: often}").is_err() && read("care: {}\ncare: {}").is_err());
+}

@@ -67,6 +67,8 @@ impl Life {
             eventually(async || client.cluster().member_remove(request).await).await;
             eventually(async || contents::revision(&client).await).await;
         }
+        // Until the next write, etcd's WAL does not say that the last removal was committed.
+        self.production.write(&mut self.model, 1).await;
         self.production.etcd.flags().pop();
         self.production.configure(&self.site);
         self.start_agents(&ran).await;
