@@ -195,22 +195,19 @@ impl Daemon {
         let was_active = self.link.role() == Role::Active;
         // Before the threads end, and their outages with them.
         outage::remember(&self.context.shared);
-        background.stop().await;
-        self.save_state();
         // Nobody keeps that figure current from now on.
         let had_room = self.context.shared.lock().room.take().is_some();
-        if was_active || had_room && !self.link.is_outsider() {
+        if had_room && !was_active && !self.link.is_outsider() {
+            let plan = Plan { is_standby: true, ..self.plan(Timestamp::now()) };
+            self.write_last_status(plan).await;
+        }
+        background.stop().await;
+        self.save_state();
+        if was_active {
             // With the last log object, so that its loss would show.
             self.log_end = None;
-            self.status.suspend();
-            let plan = Plan {
-                has_stopped: was_active,
-                is_standby: !was_active,
-                ..self.plan(Timestamp::now())
-            };
-            let rounds = self.context.rounds();
-            let writing = status::write_once(&self.context.shared, &rounds, plan);
-            let _ = tokio::time::timeout(LAST_STATUS_LIMIT, writing).await;
+            let plan = Plan { has_stopped: true, is_standby: false, ..self.plan(Timestamp::now()) };
+            self.write_last_status(plan).await;
         }
         if let Some(serving) = serving {
             // Removes the socket's file while this agent still holds the state directory.
@@ -221,6 +218,13 @@ impl Daemon {
             tracing::info!("Agent stopped.");
         }
         self.accepted.take().filter(|_| !self.is_stopping)
+    }
+
+    async fn write_last_status(&mut self, plan: Plan) {
+        self.status.suspend();
+        let rounds = self.context.rounds();
+        let writing = status::write_once(&self.context.shared, &rounds, plan);
+        let _ = tokio::time::timeout(LAST_STATUS_LIMIT, writing).await;
     }
 
     /// Gives true if the process must end.

@@ -243,6 +243,8 @@ async fn the_outage_of_a_standby_that_has_stopped_is_not_called_solved() {
     switch_on(&other);
     other.back_up().await;
     std::fs::remove_file(other.path("node/etc/kubernetes/pki/ca.key")).unwrap();
+    // It withdraws the room on that disk when it stops, and must keep the outage.
+    super::running::configure(&other, "care: {dataDir: .}\n", "");
     let mut second = Agent::start(&other, &[]);
     second.logged("Standby").await;
     until_status(&site, "ca.key", true).await;
