@@ -1,8 +1,8 @@
 //! Care of the running etcd: `holdfast doctor`, `holdfast reclaim`, and the same in the daemon.
 //!
 //! ```text
-//! inspector (scrape, certificates, local) → cluster ┬ diagnosis → findings
-//!                                                   └ reclaim/plan → reclaim
+//! inspector (certificates, local) → cluster ┬ diagnosis → findings
+//!                                           └ reclaim/plan → reclaim
 //! ```
 
 mod certificates;
@@ -11,7 +11,6 @@ mod diagnosis;
 mod inspector;
 mod local;
 pub mod reclaim;
-mod scrape;
 
 pub(crate) use cluster::{Pressure, needed_room};
 pub use inspector::Inspector;
@@ -40,7 +39,16 @@ impl Doctor {
 
     /// Goes on from an agent's report in the vault.
     pub fn adopt(&mut self, stored: Report) {
-        self.memory.adopt(stored);
+        self.memory.adopt(stored, None);
+    }
+
+    /// The same for an agent. A daemon's own series of answers is too short to end what it adopts.
+    pub(crate) fn adopt_as_agent(&mut self, stored: Report, is_daemon: bool) {
+        self.memory.adopt(stored, is_daemon.then(|| SystemClock.now_ms()));
+    }
+
+    pub(crate) fn has_adopted(&self) -> bool {
+        self.memory.has_adopted
     }
 
     /// For a person, who is told also of what has not lasted yet.
@@ -58,9 +66,10 @@ impl Doctor {
         self.examine(true, false, known).await
     }
 
-    /// For a daemon, whose own series of answers is too short to end what it adopts.
-    pub(crate) fn hold_adopted(&mut self) {
-        self.memory.hold(SystemClock.now_ms());
+    /// Takes the result of the agent's own `reclaim`, which may have moved the leadership.
+    pub(crate) fn note_reclaim(&mut self, failure: Option<(Pressure, String)>) {
+        self.expect_election();
+        self.memory.note_reclaim(failure, SystemClock.now_ms());
     }
 
     /// The next change of the leader is no trouble.

@@ -1,5 +1,6 @@
 //! Everything that the agent asks of etcd, except for the watch of the revision log.
 
+pub(crate) mod certificates;
 pub mod contested;
 pub mod continuity;
 pub mod failures;
@@ -7,6 +8,7 @@ pub mod hash;
 pub(crate) mod leases;
 pub mod member;
 pub mod progress;
+pub(crate) mod scrape;
 pub mod stream;
 pub mod survey;
 pub(crate) mod users;

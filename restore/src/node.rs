@@ -27,6 +27,8 @@ use crate::support::shell::shell_line;
 
 pub use command::Command;
 pub use manifest::{BadManifest, EtcdManifest};
+#[doc(hidden)]
+pub use quota::DEFAULT_BYTES as DEFAULT_QUOTA;
 
 /// Where kubelet reads static pods.
 const MANIFESTS: &str = "etc/kubernetes/manifests";

@@ -1,12 +1,12 @@
 //! When certificates expire. Ports are asked by a new handshake, because an open connection
 //! outlasts its certificate.
 
+use crate::etcd::certificates::Validity;
 use crate::report::care::Kind;
 use holdfast_api::client::{ClientConfig, probe};
 use holdfast_restore::text;
 use holdfast_vault::care::{Finding, Severity};
 use std::path::Path;
-use x509_parser::pem::Pem;
 
 const LONGEST_NOTICE_MS: i64 = 30 * 86_400_000;
 /// Enough for an examination each minute.
@@ -18,35 +18,19 @@ pub(super) struct Certificate {
     validity: Result<Validity, String>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Validity {
-    until_ms: i64,
-    from_ms: i64,
-}
-
-fn validity(der: &[u8]) -> Option<Validity> {
-    let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
-    let [from_ms, until_ms] = [parsed.validity().not_before, parsed.validity().not_after]
-        .map(|time| time.timestamp().saturating_mul(1000));
-    Some(Validity { until_ms, from_ms })
-}
-
 impl Certificate {
     /// The first to expire in the port's chain. `role` is "client" or "peer".
     pub(super) async fn of_port(config: &ClientConfig, role: &str, url: &str) -> Certificate {
         let shown = tokio::time::timeout(config.connect_timeout, probe::certificates(config, url));
         let shown = shown.await.unwrap_or_else(|late| Err(late.into()));
-        let first = shown.map(|chain| chain.iter().filter_map(|der| validity(der)).min());
+        let first = shown.map(|chain| chain.iter().filter_map(|der| Validity::of_der(der)).min());
         Certificate::new(format!("the {role} port {url}"), first)
     }
 
     /// Of several authorities the last to expire counts: a rotation leaves the old one in the file.
     pub(super) fn of_file(path: &Path, has_authorities: bool) -> Certificate {
-        let found = std::fs::read(path).map(zeroize::Zeroizing::new).map(|content| {
-            let blocks = Pem::iter_from_buffer(&content).map_while(Result::ok);
-            let all = blocks.filter_map(|block| validity(&block.contents));
-            if has_authorities { all.max() } else { all.min() }
-        });
+        let all = Validity::of_file(path).map(Vec::into_iter);
+        let found = all.map(|all| if has_authorities { all.max() } else { all.min() });
         Certificate::new(format!("the file {}", path.display()), found)
     }
 

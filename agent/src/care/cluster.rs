@@ -1,7 +1,7 @@
 //! What the members have answered. No input or output happens here.
 
-use super::scrape::Scrape;
 use crate::etcd::member::alarmed_members;
+use crate::etcd::scrape::Scrape;
 use holdfast_api::etcdserverpb::{Member, StatusResponse};
 use holdfast_restore::text;
 use std::collections::BTreeSet;
@@ -9,8 +9,6 @@ use std::collections::BTreeSet;
 /// The shares of the quota, in percent, from which space is a warning and is urgent.
 pub(super) const HIGH: u64 = 75;
 pub(super) const URGENT: u64 = 85;
-/// etcd's quota without `--quota-backend-bytes`.
-pub(super) const DEFAULT_QUOTA: u64 = 2 << 30;
 
 /// All members, in the order of their ids.
 #[derive(Debug, Clone, Default)]

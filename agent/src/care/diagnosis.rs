@@ -4,10 +4,11 @@
 
 mod forecast;
 mod members;
+mod reclaim;
 mod space;
 mod stability;
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, Pressure};
 use crate::report::care::Kind;
 use holdfast_vault::care::{Finding, Report, Severity};
 use stability::Stability;
@@ -22,34 +23,46 @@ const DAY_MS: i64 = 24 * HOUR_MS;
 pub(super) struct Memory {
     last: Report,
     stability: Stability,
+    pub(super) has_adopted: bool,
+    /// Whether it knows the result of a `reclaim` that is newer than any stored one.
+    has_reclaimed: bool,
     /// Adopted findings about disks and elections, and until when they stand.
     held: Vec<(i64, Finding)>,
 }
 
-/// An earlier finding that stays.
-fn unchecked(old: &Finding) -> Finding {
-    const REMARK: &str = " (not checked again)";
-    let mut kept = old.clone();
-    kept.text.push_str(if old.text.contains(REMARK) { "" } else { REMARK });
-    kept
-}
-
 impl Memory {
-    /// Takes the older samples, and the findings if it has none of its own yet.
-    pub(super) fn adopt(&mut self, mut stored: Report) {
+    /// Takes the older samples and, the first time, the findings that it lacks. From `held_ms` on,
+    /// those that only a series of answers can end stand for their window.
+    pub(super) fn adopt(&mut self, mut stored: Report, held_ms: Option<i64>) {
         let first_ms = self.last.samples.first().map_or(i64::MAX, |first| first.time_ms);
         stored.samples.retain(|sample| sample.time_ms < first_ms);
         self.last.samples.splice(..0, stored.samples);
-        if self.last.time_ms == 0 {
-            self.last.findings = stored.findings;
+        if std::mem::replace(&mut self.has_adopted, true) {
+            return;
+        }
+        for old in stored.findings {
+            let is_known = |own: &Finding| own.is_same(&old) && own.severity >= old.severity;
+            if self.last.findings.iter().any(is_known)
+                || self.has_reclaimed && Kind::Reclaim.has(&old)
+            {
+                continue;
+            }
+            let window = stability::window_ms(&old).filter(|_| old.severity > Severity::Unknown);
+            if let Some((now_ms, window_ms)) = held_ms.zip(window) {
+                let held = old.unchecked(now_ms);
+                self.held.push((held.unchecked_ms.min(now_ms) + window_ms, held));
+            }
+            self.last.findings.retain(|own| !own.is_same(&old));
+            self.last.findings.push(old);
         }
     }
 
-    /// Before the first examination: keeps the findings that only a series of answers can end.
-    pub(super) fn hold(&mut self, now_ms: i64) {
-        for old in self.last.needs().filter(|_| self.last.time_ms == 0) {
-            self.held.extend(stability::window_ms(old).map(|ms| (now_ms + ms, unchecked(old))));
-        }
+    /// `failure`: the pressure before the run, and the error.
+    pub(super) fn note_reclaim(&mut self, failure: Option<(Pressure, String)>, now_ms: i64) {
+        self.has_reclaimed = true;
+        self.last.findings.retain(|old| !Kind::Reclaim.has(old));
+        let failure = failure.map(|(pressure, error)| reclaim::failure(pressure, &error, now_ms));
+        self.last.findings.extend(failure);
     }
 
     /// Records a check that has passed.
@@ -80,12 +93,13 @@ impl Memory {
                 found.extend(members::findings(cluster, is_agent));
                 found.extend(space::findings(cluster, &self.last.samples, &before, now_ms));
                 found.extend(forecast::finding(&self.last.samples, &before));
+                found.extend(reclaim::standing(cluster, &before, now_ms));
                 found.extend(self.stability.findings(cluster, is_agent, now_ms));
             }
             Err(reason) => {
                 found.push(members::unreachable(reason));
                 let known = before.iter().filter(|old| old.severity > Severity::Unknown);
-                found.extend(known.map(unchecked));
+                found.extend(known.map(|old| old.unchecked(now_ms)));
             }
         }
         self.held.retain(|(until_ms, _)| (1..=HOUR_MS).contains(&(until_ms - now_ms)));
@@ -98,7 +112,7 @@ impl Memory {
             }
             let stands =
                 |old: &&Finding| new.severity == Severity::Unknown && old.severity > new.severity;
-            let new = old.filter(stands).map_or(new, unchecked);
+            let new = old.filter(stands).map_or(new, |old| old.unchecked(now_ms));
             if !self.last.findings.iter().any(|known| known.is_same(&new)) {
                 self.last.findings.push(new);
             }

@@ -2,17 +2,18 @@
 //! logins, so it keeps its connections while they work.
 
 use super::certificates::Certificate;
-use super::cluster::{Cluster, DEFAULT_QUOTA, MemberState, Pressure, percent};
+use super::cluster::{Cluster, MemberState, Pressure, percent};
 use super::local::Local;
-use super::scrape::Scrape;
 use crate::config::{CareConfig, Config, EtcdConfig};
 use crate::etcd::continuity::compact_revision;
+use crate::etcd::scrape::Scrape;
 use crate::etcd::voters::{self, Voter, Voters};
 use crate::etcd::{survey, vote};
 use futures::future::join_all;
-use holdfast_api::client::{Client, Member, probe};
+use holdfast_api::client::{Client, Member};
 use holdfast_api::etcdserverpb::{self as proto, MemberListRequest, StatusRequest, StatusResponse};
 use holdfast_restore::control_plane::files::Disk;
+use holdfast_restore::node::DEFAULT_QUOTA;
 use holdfast_restore::recover::client_urls;
 use holdfast_vault::agents::AgentRecord;
 use holdfast_vault::care::Room;
@@ -32,6 +33,8 @@ pub struct Inspector {
     pub(super) reached: BTreeMap<u64, Member>,
     /// What the agents of other machines have measured.
     rooms: Vec<Room>,
+    /// The room of this machine's member and the size of a database, by the last answers.
+    own_room: Option<(Room, u64)>,
     /// The last answers.
     last: Cluster,
 }
@@ -40,14 +43,17 @@ impl Inspector {
     /// `config` tells where the node's files are.
     pub fn new(etcd: EtcdConfig, care: CareConfig, config: Option<&Config>) -> Inspector {
         let disk = config.map_or_else(Disk::own, Config::node_disk);
-        let (client, reached, rooms, last) = Default::default();
-        Inspector { etcd, care, disk, client, reached, rooms, last }
+        let (client, reached, rooms, own_room, last) = Default::default();
+        Inspector { etcd, care, disk, client, reached, rooms, own_room, last }
     }
 
     /// Takes the room on the members' disks from the agents that are not overdue.
-    pub fn learn_rooms(&mut self, records: &[AgentRecord], now_ms: i64) {
-        let contents = records.iter().flat_map(|record| &record.content);
-        let running = contents.filter(|record| !record.has_stopped && now_ms < record.overdue_ms);
+    pub fn learn_rooms<'a>(
+        &mut self,
+        records: impl IntoIterator<Item = &'a AgentRecord>,
+        now_ms: i64,
+    ) {
+        let running = records.into_iter().filter_map(|record| record.running(now_ms));
         self.rooms = running.filter_map(Room::of).collect();
     }
 
@@ -66,6 +72,7 @@ impl Inspector {
 
     /// The status of a configured endpoint, and the members that it knows.
     async fn list(&mut self) -> Result<(Client, StatusResponse, Vec<proto::Member>), String> {
+        self.own_room = None;
         let client = self.client.take().map_or_else(|| survey::connect(&self.etcd), Ok);
         let client = client.map_err(|error| error.to_string())?;
         let status = client.check("Status", client.maintenance().status(StatusRequest {}).await);
@@ -77,17 +84,25 @@ impl Inspector {
         Ok((client, status, listed.members))
     }
 
-    async fn local(&self, listed: Vec<proto::Member>, asked: &StatusResponse) -> Local {
+    async fn local(&mut self, listed: Vec<proto::Member>, asked: &StatusResponse) -> Local {
         let (disk, data_dir) = (self.disk.clone(), self.care.data_dir.clone());
-        let asked = asked.header.unwrap_or_default().member_id;
-        let find = move || Local::find(&disk, data_dir, &listed, asked);
-        self.within(tokio::task::spawn_blocking(find)).await.unwrap_or_default()
+        let id = asked.header.unwrap_or_default().member_id;
+        let find = move || Local::find(&disk, data_dir, &listed, id);
+        let local = self.within(tokio::task::spawn_blocking(find)).await.unwrap_or_default();
+        self.own_room = local.rooms.first().map(|room| (*room, asked.db_size.unsigned_abs()));
+        local
     }
 
-    /// The room of this machine's member, and the size of a database. Asks no other member.
-    pub(crate) async fn own_room(&mut self) -> Option<(Room, u64)> {
-        let (_, status, listed) = self.list().await.ok()?;
-        Some((*self.local(listed, &status).await.rooms.first()?, status.db_size.unsigned_abs()))
+    /// Measures only the room of this machine's member. Asks no other member.
+    pub(crate) async fn measure_room(&mut self) {
+        if let Ok((_, status, listed)) = self.list().await {
+            self.local(listed, &status).await;
+        }
+    }
+
+    /// That room and the size of a database; `None`: the last attempt has given no figure.
+    pub(crate) fn own_room(&self) -> Option<(Room, u64)> {
+        self.own_room
     }
 
     /// Asks only for the statuses again, which is cheap. `true`: the space or an alarm has changed.
@@ -175,7 +190,9 @@ impl Inspector {
         // A member whose disk stalls may still give its metrics.
         let url = member.as_ref().map(|member| member.endpoint().to_owned());
         let metrics = match url.or_else(|| client_urls(&listed).pop()) {
-            Some(url) if !listed.name.is_empty() => self.scrape(&url, id).await,
+            Some(url) if !listed.name.is_empty() => {
+                Scrape::ask(&self.etcd, &url, id, self.timeout()).await
+            }
             _ => Err("it has no client URL".to_owned()),
         };
         let told = status.as_ref().map_or(0, |status| status.db_size_quota);
@@ -185,13 +202,6 @@ impl Inspector {
         let room = local.rooms.iter().chain(&self.rooms).find(|room| room.member == id);
         let room = room.map(|room| room.free_bytes);
         (MemberState { listed, status, serves: false, metrics, quota, room }, Some(id).zip(member))
-    }
-
-    async fn scrape(&self, url: &str, id: u64) -> Result<Scrape, String> {
-        let config = survey::client_config(&self.etcd).map_err(|error| error.to_string())?;
-        let page = self.within(probe::metrics(&config, url)).await;
-        let found = page.and_then(|page| Ok(Scrape::parse(&page, id).ok_or("not this member's")?));
-        found.map_err(|reason| format!("{url}/metrics: {reason}"))
     }
 
     async fn compare(&self, cluster: &mut Cluster, hashes: bool) {

@@ -16,6 +16,7 @@ use super::cluster::{Cluster, HIGH, Pressure, percent};
 use super::inspector::Inspector;
 use crate::config::{EtcdConfig, Timings};
 use crate::etcd::survey::{MESSAGE_LIMIT_BYTES, connect_to};
+use backup::Taken;
 use holdfast_api::client::{Client, Member};
 use holdfast_api::etcdserverpb::alarm_request::AlarmAction;
 use holdfast_api::etcdserverpb::{
@@ -159,7 +160,14 @@ impl<'a> Reclaim<'a> {
         if let Some(backup) = backup.filter(|_| plan.frees_space()) {
             let client = self.connect(&self.inspector.etcd, &cluster)?;
             let taken = backup.take(&client, plan.revision, compaction.unwrap_or(0)).await;
-            (self.say)(taken.map_err(|error| format!("nothing was changed: {error}"))?);
+            let unchanged = |error: Error| format!("nothing was changed: {error}");
+            (self.say)(match taken.map_err(unchanged)? {
+                Taken::Snapshot(number) => format!("Took snapshot {number}."),
+                Taken::Log(revision) => {
+                    self.compare_hashes().await.map_err(unchanged)?;
+                    format!("The revision log is the backup: it has revision {revision}.")
+                }
+            });
         }
         let Some(revision) = compaction else { return Ok(()) };
         // Each member deletes the records by itself, and answers or refuses only after that.
@@ -172,6 +180,19 @@ impl<'a> Reclaim<'a> {
             }
         }
         (self.say)(format!("Compacted the history up to revision {revision}."));
+        Ok(())
+    }
+
+    /// The log follows one member, so it is a backup only if all have that member's data. Hashing
+    /// blocks no write during NOSPACE.
+    async fn compare_hashes(&mut self) -> Result<(), Error> {
+        let cluster = self.inspector.inspect(true).await?;
+        if let Some(why) = plan::obstacle(&cluster) {
+            return Err(format!("{why}; see `holdfast doctor --hash`").into());
+        }
+        if cluster.voters().count() > 1 && !cluster.is_hashed {
+            (self.say)("Warning: the backup is not compared with a second member.".to_owned());
+        }
         Ok(())
     }
 

@@ -20,7 +20,6 @@ use tokio::time::{sleep, timeout};
 /// How long the rows of `top` may delay a notification, and the log may delay them.
 const TOP_TIMEOUT: Duration = Duration::from_secs(20);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
-const TOP_INTRODUCTION: &str = ", most went to ";
 
 struct Examiner<'a> {
     context: &'a Context,
@@ -42,7 +41,7 @@ pub(super) async fn watch(context: &Context, link: &LogLink, care: &CareConfig) 
 #[holdfast_vault::boxed(?Send)]
 pub(super) async fn examine_once(context: &Context) {
     let care = CareConfig::of(&context.config).unwrap_or_default();
-    Examiner::new(context, &care).examine(None, None).await;
+    Examiner::new(context, &care).examine(None).await;
 }
 
 #[holdfast_vault::boxed(?Send)]
@@ -60,23 +59,29 @@ async fn examine(context: &Context, link: &LogLink, care: &CareConfig, reclaimin
         if is_due {
             // With the pause below and the examination itself, that is within a minute.
             due = Instant::now() + timings.findings_poll * 3 / 4;
-            examiner.measure_room().await;
         }
         // Only the agent that has told its hooks of a finding can tell them of its end.
         if link.role() == Role::Standby && !hooks::has_open_care(&context.shared) {
             if context.shared.lock().care.take().is_some() {
                 examiner = Examiner::new(context, care);
             }
+            if is_due {
+                examiner.doctor.inspector.measure_room().await;
+                examiner.publish_room();
+            }
         } else if is_due
-            || reclaiming.has_ended.get()
+            || reclaiming.has_result()
             || context.shared.lock().care.is_none()
             || examiner.doctor.inspector.has_news().await
         {
-            if reclaiming.has_ended.take() || reclaiming.is_running.get() {
+            if reclaiming.is_running.get() {
                 examiner.doctor.expect_election();
             }
-            let failure = reclaiming.failure.borrow().clone();
-            examiner.examine(Some(link), failure).await;
+            if let Some(result) = reclaiming.result.take() {
+                examiner.doctor.note_reclaim(result.err());
+            }
+            examiner.examine(Some(link)).await;
+            examiner.publish_room();
         }
         let inspector = &examiner.doctor.inspector;
         reclaiming.seen.send_replace((inspector.pressure(), inspector.revision()));
@@ -91,39 +96,41 @@ impl<'a> Examiner<'a> {
         Examiner { context, doctor: Doctor::new(inspector), top: Default::default() }
     }
 
-    /// A new figure is stored only while the room is scarce.
-    async fn measure_room(&mut self) {
-        let Some((room, file_bytes)) = self.doctor.inspector.own_room().await else { return };
+    /// A new figure is stored only while the room is scarce. Without one, the old one is withdrawn.
+    fn publish_room(&self) {
+        let measured = self.doctor.inspector.own_room();
         let known = &mut self.context.shared.lock().room;
-        let is_alike = known.is_some_and(|known| {
+        let is_alike = known.zip(measured).is_some_and(|(known, (room, file_bytes))| {
             let least = known.free_bytes.min(room.free_bytes);
             let is_near = known.free_bytes.abs_diff(room.free_bytes) <= least / 10;
             known.member == room.member && (is_near || least / 2 > needed_room(file_bytes))
         });
-        if !is_alike {
-            *known = Some(room);
+        let new = measured.map(|(room, _)| room);
+        if !is_alike && std::mem::replace(known, new) != new {
+            self.context.shared.changed.notify_one();
         }
     }
 
     /// Only a daemon has a `link`.
-    async fn examine(&mut self, link: Option<&LogLink>, failure: Option<Finding>) {
+    async fn examine(&mut self, link: Option<&LogLink>) {
         let outvoted = Vec::from_iter(self.context.outvoted().iter().filter_map(|one| one.alarm()));
-        let mut known = Vec::from_iter(failure);
-        known.extend(
+        let mut known = Vec::from_iter(
             outvoted.first().map(|text| Kind::Divergence.finding("hash", Severity::Urgent, text)),
         );
         {
             let current = self.context.shared.lock();
             let evidence = &current.seen.evidence;
-            self.doctor.adopt(evidence.status.as_ref().and_then(Report::of).unwrap_or_default());
-            self.doctor.inspector.learn_rooms(&evidence.records, SystemClock.now_ms());
+            if current.seen.read.is_some() {
+                let stored = evidence.status.as_ref().and_then(Report::of).unwrap_or_default();
+                self.doctor.adopt_as_agent(stored, link.is_some());
+            }
+            // Its own figure in the vault is older than the one that it measures.
+            let others = evidence.records.iter().filter(|one| one.agent != current.state.agent_id);
+            self.doctor.inspector.learn_rooms(others, SystemClock.now_ms());
             known.extend(current.not_compared.as_ref().map(|reason| {
                 let text = format!("whether the last backup has the majority's data: {reason}");
                 Kind::Divergence.finding("backup", Severity::Unknown, &text)
             }));
-        }
-        if link.is_some() {
-            self.doctor.hold_adopted();
         }
         let mut report = self.doctor.examine_again(known).await;
         self.add_top(link, &mut report).await;
@@ -134,7 +141,7 @@ impl<'a> Examiner<'a> {
         for new in report.needs().filter(|found| !before.contains(&found.id())) {
             tracing::warn!(finding = %new, "etcd needs care.");
         }
-        current.care = Some(report);
+        (current.care, current.has_adopted_care) = (Some(report), self.doctor.has_adopted());
         self.context.shared.changed.notify_one();
     }
 
@@ -150,7 +157,7 @@ impl<'a> Examiner<'a> {
             self.top.1 = rows.ok().and_then(Result::ok).unwrap_or_default();
         }
         if let Some(first) = report.findings.iter_mut().find(|found| ids.contains(&found.id()))
-            && !first.text.contains(TOP_INTRODUCTION)
+            && first.is_checked()
         {
             first.text.push_str(&self.top.1);
         }
@@ -170,5 +177,5 @@ async fn top(context: &Context) -> Result<String, Error> {
     }
     let rows = Vec::from_iter(usage.resources.iter().take(3).map(Row::summary));
     rows.first().ok_or("the backup has no keys")?;
-    Ok(format!("; at revision {}{TOP_INTRODUCTION}{}", usage.revision, rows.join(", ")))
+    Ok(format!("; at revision {}, most went to {}", usage.revision, rows.join(", ")))
 }

@@ -195,9 +195,8 @@ impl Daemon {
         let was_active = self.link.role() == Role::Active;
         // Before the threads end, and their outages with them.
         outage::remember(&self.context.shared);
-        // Nobody keeps that figure current from now on.
-        let had_room = self.context.shared.lock().room.take().is_some();
-        if had_room && !was_active && !self.link.is_outsider() {
+        let had_care = self.context.shared.lock().withdraw_care(was_active);
+        if had_care && !was_active && !self.link.is_outsider() {
             let plan = Plan { is_standby: true, ..self.plan(Timestamp::now()) };
             self.write_last_status(plan).await;
         }
@@ -496,7 +495,7 @@ impl Daemon {
         }
         let status = self.context.hook_status(now);
         if let Some((hooks, found)) =
-            self.hooks.as_ref().zip(self.context.shared.lock().care_findings())
+            self.hooks.as_ref().zip(self.context.shared.lock().care_for_hooks())
         {
             hooks.update(status.of_care(&found));
         }

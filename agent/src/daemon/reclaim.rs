@@ -6,9 +6,7 @@ use crate::care::{Inspector, Pressure};
 use crate::config::CareConfig;
 use crate::context::Context;
 use crate::log::{LogLink, Role};
-use crate::report::care::Kind;
 use holdfast_vault::agents;
-use holdfast_vault::care::{Finding, Severity};
 use jiff::Timestamp;
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
@@ -18,8 +16,6 @@ use tokio::sync::watch;
 const HOURLY: Duration = Duration::from_secs(3600);
 /// The longest pause after failures during NOSPACE. Each attempt reads the whole database.
 const LONGEST_PAUSE: Duration = Duration::from_secs(600);
-/// How long a failure is shown while etcd has space.
-const SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// What the examination and the runs tell each other.
 #[derive(Default)]
@@ -27,8 +23,14 @@ pub(super) struct ReclaimLink {
     /// With etcd's revision.
     pub(super) seen: watch::Sender<(Pressure, i64)>,
     pub(super) is_running: Cell<bool>,
-    pub(super) has_ended: Cell<bool>,
-    pub(super) failure: RefCell<Option<Finding>>,
+    /// That of the last run, until an examination takes it. A failure has the pressure before it.
+    pub(super) result: RefCell<Option<Result<(), (Pressure, String)>>>,
+}
+
+impl ReclaimLink {
+    pub(super) fn has_result(&self) -> bool {
+        self.result.borrow().is_some()
+    }
 }
 
 struct LastRun {
@@ -59,17 +61,13 @@ pub(super) async fn serve(context: &Context, link: &LogLink, care: &CareConfig, 
         let now @ (pressure, _) = *seen.borrow_and_update();
         let before = std::mem::replace(&mut looked, Timestamp::now());
         let tick = schedule.as_ref().and_then(|schedule| schedule.next_after(before));
-        if let Some(last) = &mut last
-            && (pressure < last.seen.0 || last.ended.elapsed() > SHOWN_FOR)
-            && own.failure.take().is_some()
-        {
+        if let Some(last) = last.as_mut().filter(|last| pressure < last.seen.0) {
             last.pause = Duration::ZERO;
-            own.has_ended.set(true);
         }
         let lacks_space = care.on_no_space == Some(true)
             && pressure >= Pressure::Urgent
             // Otherwise the pressure is from before the last run.
-            && !own.has_ended.get()
+            && !own.has_result()
             && last.as_ref().is_none_or(|last| last.ended.elapsed() >= last.pause_at(now));
         let is_due = lacks_space || tick.is_some_and(|tick| tick <= looked);
         if !is_due || link.role() == Role::Standby || link.is_outsider() {
@@ -81,28 +79,24 @@ pub(super) async fn serve(context: &Context, link: &LogLink, care: &CareConfig, 
             (last.map_or(Duration::ZERO, |last| last.pause), config.timings.chain_poll / 3);
         pause =
             if result.is_ok() { Duration::ZERO } else { (pause * 2).clamp(first, LONGEST_PAUSE) };
-        own.failure.replace(report(context, result, pressure));
+        own.result.replace(Some(report(context, result).map_err(|error| (pressure, error))));
         own.is_running.set(false);
-        own.has_ended.set(true);
         last = Some(LastRun { ended: Instant::now(), seen: now, pause });
         seen.mark_unchanged();
     }
 }
 
-fn report(context: &Context, result: Result<String, Error>, pressure: Pressure) -> Option<Finding> {
+fn report(context: &Context, result: Result<String, Error>) -> Result<(), String> {
     match result {
         Ok(summary) => {
             tracing::info!(summary, "Reclaimed space.");
             context.metrics.done("reclaim");
-            None
+            Ok(())
         }
         Err(error) => {
             tracing::error!(%error, "Cannot reclaim space.");
             context.metrics.failed("reclaim", "etcd");
-            let severity =
-                if pressure >= Pressure::Urgent { Severity::Urgent } else { Severity::Warning };
-            let text = format!("the agent cannot reclaim space: {error}");
-            Some(Kind::Reclaim.finding("", severity, &text).advise("run `holdfast reclaim`"))
+            Err(error.to_string())
         }
     }
 }

@@ -46,4 +46,17 @@ impl CurrentState {
             stored.map(|seen| Kind::Certificate.finding("stored", Severity::Warning, &seen.text));
         Some(self.care.as_ref()?.findings.iter().cloned().chain(stored).collect())
     }
+
+    /// Forgets what nobody keeps current after a stop. Only the active agent's findings stay, for
+    /// its successor. Gives whether the agent's own object had any of that.
+    pub(crate) fn withdraw_care(&mut self, is_active: bool) -> bool {
+        let report = self.care.take_if(|_| !is_active);
+        self.room.take().is_some() || report.is_some_and(|report| report.needs().count() > 0)
+    }
+
+    /// The findings, unless they would end those of an earlier process before they were read.
+    pub(crate) fn care_for_hooks(&self) -> Option<Vec<Finding>> {
+        let is_known = |found: &Finding| found.severity > Severity::Unknown;
+        self.care_findings().filter(|all| self.has_adopted_care || all.iter().any(is_known))
+    }
 }

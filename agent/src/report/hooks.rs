@@ -294,7 +294,7 @@ async fn repeat(
 /// Reports the status after the one round of a process.
 pub async fn notify_once(config: &Config, shared: &Shared, status: &HookStatus) {
     let Some(hooks) = &config.hooks else { return };
-    let care = shared.lock().care_findings().map(|found| status.of_care(&found));
+    let care = shared.lock().care_for_hooks().map(|found| status.of_care(&found));
     let (all, statuses) = (Hook::all(hooks), [status].into_iter().chain(&care));
     let calls =
         Vec::from_iter(statuses.flat_map(|status| all.iter().map(move |hook| (hook, status))));

@@ -75,6 +75,8 @@ pub struct CurrentState {
     pub(crate) not_compared: Option<String>,
     /// The last examination of etcd; `None`: there was none, or another agent examines it.
     pub(crate) care: Option<care::Report>,
+    /// Whether that examination has gone on from the report in the vault.
+    pub(crate) has_adopted_care: bool,
     /// The room of this machine's member, as other agents are told.
     pub(crate) room: Option<care::Room>,
     /// Whether the daemon has tried to read the findings of others.

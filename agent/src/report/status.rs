@@ -18,7 +18,7 @@ use holdfast_restore::evidence::{DRILL_LEASE_MS, REPEATED, failures, of_problem}
 use holdfast_restore::readiness::DEFAULT_AGE;
 use holdfast_vault::access::{Access, AccessError};
 use holdfast_vault::agents;
-use holdfast_vault::care::{Report, Room};
+use holdfast_vault::care::{Finding, Report, Room};
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::locks::lock_margin_ms;
 use holdfast_vault::log::Place;
@@ -212,6 +212,8 @@ struct Pending {
     observed: Vec<Observation>,
     /// Its figures go out with any write.
     care: Option<Report>,
+    /// What an agent that leaves the status to another one has found itself.
+    needs: Vec<Finding>,
     room: Option<Room>,
     plan: Plan,
     /// Whether the vault holds the history of another cluster.
@@ -335,12 +337,15 @@ fn pending(shared: &Shared, rounds: &Schedule, mut plan: Plan) -> Option<Pending
         || own.iter().any(|seen| Check::named(&seen.check) == Check::Integrity)
         || records.iter().any(|one| one.agent == status.agent)
         || !failures(records, now.as_millisecond()).is_empty();
+    let care = current.care.as_ref().filter(|_| plan.is_standby && !is_refused);
+    let needs = care.into_iter().flat_map(Report::needs).filter(|found| found.is_checked());
     Some(Pending {
         access,
         status,
         observations: is_needed.then_some(own),
         observed: current.state.observed.clone(),
         care: current.care.clone().filter(|_| !plan.is_standby),
+        needs: needs.cloned().collect(),
         room: current.room.filter(|_| !is_refused),
         plan,
         is_refused,
@@ -363,6 +368,7 @@ impl Pending {
         let size = |one: &Pending| Some(one.care.as_ref()?.samples.last()?.file_bytes);
         let [old, new] = [self, other].map(|one| size(one).unwrap_or(0));
         ids(self) != ids(other)
+            || self.needs.iter().map(Finding::id).ne(other.needs.iter().map(Finding::id))
             || self.room != other.room
             || old.abs_diff(new) > (old / 5).max(1 << 20)
     }
@@ -393,6 +399,7 @@ impl Pending {
 
     async fn write_record(&self) -> Result<(), ChainError> {
         let Some(mut observations) = self.observations.clone() else { return Ok(()) };
+        observations.extend(self.needs.iter().map(Finding::observation));
         observations.extend(self.room.as_ref().map(Room::observation));
         agents::write(
             &self.access,

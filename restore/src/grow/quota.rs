@@ -3,10 +3,10 @@
 
 use holdfast_api::etcdserverpb::StatusResponse;
 
+use crate::node::DEFAULT_QUOTA;
 use crate::support::text;
 
-/// What etcd takes without `--quota-backend-bytes`.
-const DEFAULT_BYTES: i64 = 2 << 30;
+const DEFAULT_BYTES: i64 = DEFAULT_QUOTA.cast_signed();
 
 /// The size and the quota of a cluster's database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize)]

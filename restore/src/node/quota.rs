@@ -8,7 +8,8 @@ use crate::support::note::Note;
 use crate::support::text;
 
 /// etcd's quota without `--quota-backend-bytes`.
-const DEFAULT_BYTES: u64 = 2 << 30;
+#[doc(hidden)]
+pub const DEFAULT_BYTES: u64 = 2 << 30;
 
 /// The quota under which the restored member will probably run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]

@@ -339,7 +339,8 @@ impl Findings {
         let mut errors = evidence.records.iter().filter_map(|record| record.content.as_ref().err());
         self.unreadable_record = errors.next().cloned();
         self.status = evidence.status.clone().map(|status| without_future_deadline(status, now_ms));
-        if let Some(status) = &self.status {
+        if let Some(status) = &mut self.status {
+            care::Report::add_records(status, &evidence.records, now_ms);
             for seen in &mut self.observations {
                 // Nobody has taken the place of the last writer, so its silence solves nothing.
                 let is_listed =
@@ -554,9 +555,10 @@ impl Findings {
         let is_running = !status.has_stopped && now_ms < status.overdue_ms;
         let end_ms = if is_running { status.written_ms } else { now_ms };
         let oldest_ms = end_ms.saturating_sub(duration::millis(DEFAULT_AGE));
-        care::Report::of(status).filter(|report| {
+        let own = care::Report::of(status).filter(|report| {
             report.time_ms > oldest_ms && (!status.has_stopped || report.needs().count() > 0)
-        })
+        });
+        care::Report::of_all_agents(own, status)
     }
 
     /// Age of the newest snapshot.

@@ -67,6 +67,16 @@ impl Rig {
         until("the alarm", || self.has_alarm()).await;
     }
 
+    /// The same for a single member, so that no `reclaim` helps.
+    async fn overfill_with_live_data(&mut self) {
+        self.overfill(u64::MAX).await;
+        // A defragmentation alone would pack it below the old quota.
+        let member = &mut self.cluster.members[0];
+        member.stop().await;
+        member.flags().push(format!("--quota-backend-bytes={}", QUOTA_BYTES * 3 / 4));
+        member.boot().await;
+    }
+
     fn has_alarm(&self) -> bool {
         self.etcd().ctl(&["alarm", "list"]).contains("NOSPACE")
     }

@@ -1,17 +1,24 @@
 //! What the agents have found in the running etcd. That says nothing about the backups.
 //!
 //! It is stored as observations of the check `Care`: a [`Report`] in the status, and a [`Room`] in
-//! each agent's own object. They are marked as passed, so that earlier versions ignore them.
+//! each agent's own object. An agent that cannot become active puts its findings there too. They
+//! are marked as passed, so that earlier versions ignore them.
 
 mod lock;
 
 pub use lock::ReclaimLock;
 
+use crate::data::agents::AgentRecord;
 use crate::proto::{Observation, Status};
 use serde::Serialize;
+use std::cmp::Reverse;
 
 /// The check of all these observations.
 pub const CHECK: &str = "Care";
+/// An agent with an outage renews its object well within this time.
+const RECENT_MS: u64 = 5 * 60_000;
+/// Precedes the subject of a finding that a reader has taken from an agent's own object.
+const OF_RECORD: &str = "record/";
 
 /// How much a finding matters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -42,6 +49,9 @@ pub struct Finding {
     pub advice: String,
     /// When it was first found.
     pub since_ms: i64,
+    /// Since when it could not be checked again; 0: the last examination has found it.
+    #[serde(skip)]
+    pub unchecked_ms: i64,
 }
 
 /// The database of the fullest member, in the interval that ends at `time_ms`.
@@ -98,13 +108,36 @@ impl Finding {
     pub fn new(kind: &str, subject: &str, severity: Severity, text: &str) -> Finding {
         let (kind, subject) = (kind.to_owned(), subject.to_owned());
         let text = text.replace(char::is_control, " ");
-        Finding { kind, subject, severity, text, advice: String::new(), since_ms: 0 }
+        Finding {
+            kind,
+            subject,
+            severity,
+            text,
+            advice: String::new(),
+            since_ms: 0,
+            unchecked_ms: 0,
+        }
     }
 
     /// The same with a next step.
     #[must_use]
     pub fn advise(self, advice: impl Into<String>) -> Finding {
         Finding { advice: advice.into(), ..self }
+    }
+
+    /// The same when it stays because it cannot be checked again.
+    #[must_use]
+    pub fn unchecked(&self, now_ms: i64) -> Finding {
+        if !self.is_checked() {
+            return self.clone();
+        }
+        let text = format!("{} (not checked again)", self.text);
+        Finding { text, unchecked_ms: now_ms.max(1), ..self.clone() }
+    }
+
+    /// Whether the last examination has found it.
+    pub fn is_checked(&self) -> bool {
+        self.unchecked_ms == 0
     }
 
     /// Whether both are about the same thing.
@@ -117,14 +150,24 @@ impl Finding {
         format!("finding/{}/{}/{}", self.severity.name(), self.kind, self.subject)
     }
 
+    /// As it is stored. A long text is cut at its end, so the advice comes first.
+    pub fn observation(&self) -> Observation {
+        let text = format!("{}\n{}", self.advice, self.text);
+        Observation { since_ms: self.since_ms, ..observation(&self.id(), self.unchecked_ms, text) }
+    }
+
     fn read(seen: &Observation) -> Option<Finding> {
-        let (severity, rest) = seen.subject.strip_prefix("finding/")?.split_once('/')?;
+        let (severity, rest) = seen.subject.split_once("finding/")?.1.split_once('/')?;
         let ((kind, subject), (advice, text)) =
             rest.split_once('/').zip(seen.text.split_once('\n'))?;
         let known = [Severity::Unknown, Severity::Urgent];
         let severity = known.into_iter().find(|known| known.name() == severity);
         let found = Finding::new(kind, subject, severity.unwrap_or(Severity::Warning), text);
-        Some(Finding { since_ms: seen.since_ms, ..found.advise(advice) })
+        Some(Finding {
+            since_ms: seen.since_ms,
+            unchecked_ms: seen.time_ms,
+            ..found.advise(advice)
+        })
     }
 }
 
@@ -154,6 +197,32 @@ impl Report {
         })
     }
 
+    /// Adds to a `status` that was read what running agents have put into their own `records`
+    /// since. Only [`Report::of_all_agents`] reads that.
+    pub fn add_records(status: &mut Status, records: &[AgentRecord], now_ms: i64) {
+        let written_ms = status.written_ms;
+        let running = records.iter().filter_map(|record| record.running(now_ms));
+        let newer = running.filter(|record| record.written_ms > written_ms);
+        for seen in newer.flat_map(|record| named(record, "finding/")) {
+            let subject = format!("{OF_RECORD}{}", seen.subject);
+            status.observations.push(Observation { subject, ..seen.clone() });
+        }
+    }
+
+    /// Adds the findings that [`Report::add_records`] has put into `status` to the writer's `own`.
+    pub fn of_all_agents(mut own: Option<Report>, status: &Status) -> Option<Report> {
+        for found in named(status, OF_RECORD).filter_map(Finding::read) {
+            let report = own.get_or_insert_default();
+            report.time_ms = report.time_ms.max(found.since_ms);
+            report.findings.retain(|old| !old.is_same(&found) || old.severity >= found.severity);
+            if !report.findings.iter().any(|old| old.is_same(&found)) {
+                report.findings.push(found);
+                report.findings.sort_by_key(|found| Reverse(found.severity));
+            }
+        }
+        own
+    }
+
     /// The findings that are known.
     pub fn needs(&self) -> impl Iterator<Item = &Finding> {
         self.findings.iter().filter(|found| found.severity > Severity::Unknown)
@@ -171,11 +240,7 @@ impl Report {
 
     /// As it is stored.
     pub fn observations(&self) -> Vec<Observation> {
-        // A long text is cut at its end, so the advice comes first.
-        let findings = self.findings.iter().map(|found| Observation {
-            since_ms: found.since_ms,
-            ..observation(&found.id(), 0, format!("{}\n{}", found.advice, found.text))
-        });
+        let findings = self.findings.iter().map(Finding::observation);
         let samples = self.samples.iter().map(|sample| {
             let Sample { time_ms, file_bytes, used_bytes, quota_bytes, compact_revision } = sample;
             let text = format!("{file_bytes} {used_bytes} {quota_bytes} {compact_revision}");
@@ -183,6 +248,15 @@ impl Report {
         });
         let examined = observation("examined", self.time_ms, String::new());
         [examined].into_iter().chain(findings).chain(samples).collect()
+    }
+}
+
+impl AgentRecord {
+    /// Its content, if its agent has not stopped, and keeps its schedule or has just written it.
+    #[doc(hidden)]
+    pub fn running(&self, now_ms: i64) -> Option<&Status> {
+        let own = self.content.as_ref().ok().filter(|own| !own.has_stopped)?;
+        (now_ms < own.overdue_ms || now_ms.abs_diff(own.written_ms) < RECENT_MS).then_some(own)
     }
 }
 
@@ -229,7 +303,9 @@ mod tests {
         let severities = [Severity::Urgent, Severity::Warning, Severity::Unknown];
         let finding = |severity| Finding::new("disk", "https://a/b", severity, "c\nd").advise("e");
         let samples = vec![Sample::new(6, [4, 3, u64::MAX, 1])];
-        let report = Report { time_ms: 7, findings: severities.map(finding).into(), samples };
+        let mut report = Report { time_ms: 7, findings: severities.map(finding).into(), samples };
+        report.findings[1] = report.findings[1].unchecked(5).unchecked(6);
+        assert_eq!(report.findings[1].text, "c d (not checked again)");
         let mut status = Status { observations: report.observations(), ..Status::default() };
         status.observations.push(Room::new(8, 9).observation());
         assert_eq!((Report::of(&status), Room::of(&status)), (Some(report), Some(Room::new(8, 9))));

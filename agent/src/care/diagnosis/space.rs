@@ -1,10 +1,9 @@
 //! The database against its quota and its disk.
 
-use super::{DAY_MS, unchecked};
-use crate::care::cluster::{
-    Cluster, DEFAULT_QUOTA, HIGH, MemberState, URGENT, needed_room, percent,
-};
+use super::DAY_MS;
+use crate::care::cluster::{Cluster, HIGH, MemberState, URGENT, needed_room, percent};
 use crate::report::care::Kind;
+use holdfast_restore::node::DEFAULT_QUOTA;
 use holdfast_restore::text::bytes;
 use holdfast_vault::care::Severity::{Unknown, Urgent, Warning};
 use holdfast_vault::care::{Finding, Sample};
@@ -25,7 +24,7 @@ pub(super) fn findings(
         let old = open(Kind::Space, &subject(member));
         let is_known = member.status.is_ok()
             && (member.quota.is_some() || old.is_none_or(|old| old.severity < Urgent));
-        let found = if is_known { file(member) } else { old.map(unchecked) }?;
+        let found = if is_known { file(member) } else { old.map(|old| old.unchecked(now_ms)) }?;
         Some(((found.severity, old.is_some(), member.percent()), found))
     });
     let mut found = Vec::from_iter(files.max_by_key(|(rank, _)| *rank).map(|(_, found)| found));
@@ -34,7 +33,7 @@ pub(super) fn findings(
     for member in &cluster.members {
         let (old, needed) = (open(Kind::Room, &subject(member)), needed_room(member.used_bytes()));
         let Some(room) = member.room.filter(|_| member.status.is_ok() || old.is_none()) else {
-            found.extend(old.map(unchecked));
+            found.extend(old.map(|old| old.unchecked(now_ms)));
             continue;
         };
         if room.saturating_sub(old.map_or(0, |_| needed / 4)) >= needed {

@@ -2,7 +2,7 @@
 
 use super::{HOUR_MS, MINUTE_MS};
 use crate::care::cluster::{Cluster, MemberState};
-use crate::care::scrape::Scrape;
+use crate::etcd::scrape::Scrape;
 use crate::report::care::Kind;
 use holdfast_vault::care::Finding;
 use holdfast_vault::care::Severity::{Unknown, Warning};

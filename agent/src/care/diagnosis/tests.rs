@@ -117,12 +117,62 @@ fn a_restart_ends_nothing_that_it_has_not_checked() {
     let (mut memory, mut stored) = (Memory::default(), Report::default());
     let kinds = [Kind::Certificate, Kind::Elections];
     stored.findings = kinds.map(|kind| kind.finding("", Severity::Warning, "")).into();
-    memory.adopt(stored);
-    memory.hold(1);
+    // The store is away at first.
+    memory.diagnose(Ok(&Cluster::example(1, 1)), Vec::new(), true, 1);
+    memory.adopt(stored, Some(1));
     let sound = Cluster::example(1, 1);
     let counts =
         [(Err("down"), 1), (Ok(&sound), 2), (Ok(&sound), HOUR_MS + 1)].map(|(cluster, now_ms)| {
             memory.diagnose(cluster, Vec::new(), true, now_ms).needs().count()
         });
     assert_eq!(counts, [2, 1, 0]);
+}
+
+#[test]
+fn restarts_do_not_prolong_a_finding() {
+    let mut report = Report::default();
+    report.findings.push(Kind::Elections.finding("", Severity::Warning, ""));
+    let counts = [1, 40, 80].map(|minute| {
+        let (mut memory, now_ms) = (Memory::default(), minute * MINUTE_MS);
+        memory.adopt(report.clone(), Some(now_ms));
+        report = memory.diagnose(Ok(&Cluster::example(1, 1)), Vec::new(), true, now_ms);
+        report.needs().count()
+    });
+    assert_eq!(counts, [1, 1, 0]);
+}
+
+#[test]
+fn a_failed_reclaim_outlasts_a_restart_until_the_pressure_falls_or_a_day_has_passed() {
+    let stands = |pressure, cluster: &Cluster, now_ms| {
+        let (mut first, mut second) = (Memory::default(), Memory::default());
+        first.note_reclaim(Some((pressure, "no".to_owned())), 1);
+        second.adopt(first.diagnose(Err("down"), Vec::new(), true, 1), Some(now_ms));
+        let report = second.diagnose(Ok(cluster), Vec::new(), true, now_ms);
+        report.needs().any(|found| Kind::Reclaim.has(found))
+    };
+    let (full, mut empty) = (Cluster::example(860, 1), Cluster::example(1, 1));
+    assert!(stands(Pressure::Urgent, &full, DAY_MS) && stands(Pressure::Low, &empty, DAY_MS));
+    assert!(!stands(Pressure::Urgent, &empty, 2) && !stands(Pressure::Low, &empty, DAY_MS + 1));
+    empty.members[0].status = Err("down".to_owned());
+    assert!(!stands(Pressure::Urgent, &empty, 2), "a silent member may be why it failed");
+}
+
+proptest::proptest! {
+    #![proptest_config(proptest::test_runner::Config::with_cases(32))]
+    #[test]
+    fn a_clock_that_jumps_neither_invents_a_finding_nor_ends_one(
+        jumps in proptest::collection::vec((0..300_i64, -9 * DAY_MS..9 * DAY_MS), 0..4),
+        file in proptest::sample::select(vec![700, 860]),
+    ) {
+        let mut memory = Memory::default();
+        for minute in 0..300 {
+            let past = jumps.iter().filter(|(at, _)| *at <= minute);
+            let offset_ms: i64 = past.map(|(_, ms)| ms).sum();
+            let cluster = compacting(minute, 5, 100).with(|status| status.db_size = file << 20);
+            let now_ms = 100 * DAY_MS + minute * MINUTE_MS + offset_ms;
+            let report = memory.diagnose(Ok(&cluster), Vec::new(), true, now_ms);
+            let kinds = Vec::from_iter(report.needs().map(|found| &found.kind[..]));
+            proptest::prop_assert_eq!(kinds, if file == 860 { vec!["space"] } else { Vec::new() });
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! The vault's part in `reclaim`: the lock, and the proof that it has what etcd will forget.
 
-use super::Error;
+use super::{ASK_EVERY, Error};
 use crate::config::Config;
 use crate::etcd::continuity::{Continuity, HistoryEnd};
 use crate::log::rival;
@@ -18,6 +18,8 @@ use std::time::{Duration, Instant};
 
 /// How long the log may take to catch up. After that only the snapshot has those revisions.
 const LOG_TIMEOUT: Duration = Duration::from_secs(15);
+/// The same where the log is the only backup, and is stored rarely.
+const LONGEST_LOG_DELAY: Duration = Duration::from_secs(150);
 
 /// A backup that has not begun.
 pub struct Backup<'a> {
@@ -25,6 +27,14 @@ pub struct Backup<'a> {
     vault: Vault,
     round: LocalBoxFuture<'a, Result<RoundReport, Error>>,
     pub(super) lock: Rc<ReclaimLock>,
+}
+
+/// What protects the history that is compacted.
+pub(super) enum Taken {
+    /// The snapshot with this number.
+    Snapshot(u64),
+    /// Another agent's log, up to this revision. No hash was compared for it.
+    Log(i64),
 }
 
 impl<'a> Backup<'a> {
@@ -43,29 +53,47 @@ impl<'a> Backup<'a> {
     }
 
     /// During NOSPACE, only the log's writer may store snapshots if it has no lease. Gives the
-    /// revision that another agent's log restores then.
-    async fn logged_elsewhere(&mut self, client: &Client) -> Result<Option<i64>, Error> {
-        self.vault.refresh().await?;
-        if !rival::is_possible(&self.vault, &AgentState::load(&self.config.state_directory)?)
-            || !rival::is_full(client).await
-            || rival::is_lease_renewed(client, &self.vault).await?
-        {
-            return Ok(None);
+    /// revision that another agent's log restores then, once that has reached `needed`.
+    async fn logged_elsewhere(
+        &mut self,
+        client: &Client,
+        needed: i64,
+    ) -> Result<Option<i64>, Error> {
+        let began = Instant::now();
+        while began.elapsed() < LOG_TIMEOUT.max(self.log_delay()) {
+            self.vault.refresh().await?;
+            if !rival::is_possible(&self.vault, &AgentState::load(&self.config.state_directory)?)
+                || !rival::is_full(client).await
+                || rival::is_lease_renewed(client, &self.vault).await?
+            {
+                break;
+            }
+            let found = Restorable::of(self.vault.chain(), Scope::Newest).await?;
+            match found.recovery_point().filter(|_| found.problem.is_none()) {
+                Some(point) if point.revision >= needed => return Ok(Some(point.revision)),
+                Some(_) => tracing::info!(needed, "Waiting for the revision log of another agent."),
+                None => break,
+            }
+            tokio::time::sleep(ASK_EVERY).await;
         }
-        let found = Restorable::of(self.vault.chain(), Scope::All).await?;
-        Ok(found.recovery_point().filter(|_| found.problem.is_none()).map(|point| point.revision))
+        Ok(None)
     }
 
-    /// Takes it, and gives a sentence about it. The vault must then have this cluster's history up
+    /// How long a running writer may take to store a revision.
+    fn log_delay(&self) -> Duration {
+        (self.config.revision_log.unwrap_or_default().recovery_point * 2).min(LONGEST_LOG_DELAY)
+    }
+
+    /// Takes it. The vault must then have this cluster's history up
     /// to `revision`, and its log should have it up to `compaction`.
     pub(super) async fn take(
         mut self,
         client: &Client,
         revision: i64,
         compaction: i64,
-    ) -> Result<String, Error> {
+    ) -> Result<Taken, Error> {
         let needed = revision.max(compaction);
-        let logged = self.logged_elsewhere(client).await?.filter(|logged| *logged >= needed);
+        let logged = self.logged_elsewhere(client, needed).await?;
         let report = if logged.is_some() { RoundReport::default() } else { self.round.await? };
         let began = Instant::now();
         let end = loop {
@@ -76,10 +104,14 @@ impl<'a> Backup<'a> {
             if end.revision >= compaction || !may_follow {
                 break end;
             }
-            tokio::time::sleep(Duration::from_secs(1)).await;
+            tokio::time::sleep(ASK_EVERY).await;
         };
         if let Continuity::Differs(reason) = end.ask(client.serving().await?.0).await? {
-            return Err(format!("the vault holds another cluster than this one: {reason}").into());
+            return Err(format!(
+                "the vault holds another cluster than this one: {reason}. If this cluster is the \
+                 right one, run `holdfast backup --take-over` first"
+            )
+            .into());
         }
         let newest = self.vault.chain().catalogue().latest().cloned().unwrap_or_default();
         let stored = logged.unwrap_or(newest.revision);
@@ -93,11 +125,6 @@ impl<'a> Backup<'a> {
         {
             return Err("the backup has found a damaged member; see `holdfast status`".into());
         }
-        Ok(match logged {
-            Some(revision) => {
-                format!("The revision log is the backup: it has revision {revision}.")
-            }
-            None => format!("Took snapshot {}.", newest.number),
-        })
+        Ok(logged.map_or(Taken::Snapshot(newest.number), Taken::Log))
     }
 }

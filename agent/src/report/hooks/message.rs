@@ -172,7 +172,8 @@ impl HookStatus {
         for found in findings.iter().filter(|found| found.severity > Severity::Unknown) {
             let urgent = (found.severity == Severity::Urgent).then_some(URGENT);
             // One renewal or one `reclaim` ends all findings of these kinds.
-            let is_shared = Kind::Certificate.has(found) || Kind::Space.has(found);
+            let is_shared =
+                [Kind::Certificate, Kind::Space, Kind::Reclaim].iter().any(|kind| kind.has(found));
             let name =
                 format!("care-{}-{}", found.kind, if is_shared { "" } else { &found.subject });
             for suffix in [""].into_iter().chain(urgent) {

@@ -1,10 +1,10 @@
 //! When the certificates that the agent uses expire.
 
+use crate::etcd::certificates::Validity;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::{family::Family, gauge::Gauge};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
-use x509_parser::pem::Pem;
 
 /// A certificate file.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -34,12 +34,7 @@ pub fn update<'a>(expiries: &Expiries, files: impl IntoIterator<Item = &'a PathB
 /// The earliest expiry of all certificates in a PEM file.
 #[expect(clippy::cast_precision_loss, reason = "seconds since 1970 are far below 2^53")]
 fn first_expiry(file: &Path) -> Option<f64> {
-    let text = std::fs::read(file).ok()?;
-    let blocks = Pem::iter_from_buffer(&text).filter_map(Result::ok);
-    let certificates = blocks.filter(|block| block.label == "CERTIFICATE");
-    let times = certificates
-        .filter_map(|block| Some(block.parse_x509().ok()?.validity().not_after.timestamp()));
-    times.min().map(|seconds| seconds as f64)
+    Some((Validity::of_file(file).ok()?.iter().min()?.until_ms / 1000) as f64)
 }
 
 #[cfg(test)]

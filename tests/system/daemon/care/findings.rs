@@ -1,10 +1,11 @@
 //! Hooks, `status`, `doctor` and `top` tell of a trouble before writes fail.
 
-use super::super::logged::{active, put, write};
+use super::super::logged::{active, put, reconfigure, write};
 use super::super::recorded::{configured, json};
+use super::super::running::{QUICK, configure};
 use super::{Agent, Rig, add_hook, delay, hears};
 use holdfast_peers::any_etcd;
-use holdfast_tests::etcd::{Cluster, Options};
+use holdfast_tests::etcd::{BUNDLED, Cluster, Etcd, Options};
 use holdfast_tests::pki::Pki;
 use holdfast_tests::site::{Login, Site};
 use holdfast_tests::workload::eventually;
@@ -57,6 +58,48 @@ async fn a_certificate_that_ends_behind_an_open_connection_is_found_on_both_port
     agent.logged(&format!("peer port {} expired", cluster.members[2].peer_url())).await;
     let doctor = configured(&site, "doctor").await;
     assert!(!doctor.succeeded && doctor.out.contains("the certificate of the client port"));
+}
+
+#[tokio::test]
+async fn an_agent_that_cannot_become_active_stores_its_findings() {
+    let pki = Arc::new(Pki::new());
+    let etcd = Etcd::start_with(Options::new(any_etcd()).with_tls(&pki)).await;
+    let site = Site::on_disk().with_short_timings();
+    site.configure_agent(&etcd, Login { user: None, pki: Some(&pki) });
+    configure(&site, &format!("{QUICK}revisionLog: {{}}\n"), "");
+    site.init().await;
+    site.back_up().await;
+    pki.expire_server();
+    let _agent = Agent::start(&site, &[]);
+    until_printed(&site, "status", "URGENT: the certificate of the client port", true).await;
+}
+
+#[tokio::test]
+async fn a_restart_ends_no_failed_reclaim_and_a_disk_that_is_gone_has_no_room() {
+    let mut rig = Rig::start(BUNDLED, 1, "care: {onNoSpace: true, dataDir: disk}\n").await;
+    std::fs::create_dir(rig.site.path("disk")).unwrap();
+    rig.overfill_with_live_data().await;
+    let agent = active(&rig.site).await;
+    until_printed(&rig.site, "status", "cannot reclaim space", true).await;
+    drop(agent);
+    reconfigure(&rig.site, "onNoSpace: true", "onNoSpace: false");
+    let mut agent = active(&rig.site).await;
+    agent.until("holdfast_care_timestamp_seconds", |time| time > 0.0).await;
+    assert_eq!(
+        agent.metric("holdfast_care_findings{kind=\"reclaim\",severity=\"urgent\"}"),
+        Some(1.0)
+    );
+    until_printed(&rig.site, "doctor", "the free disk space of", false).await;
+    std::fs::remove_dir(rig.site.path("disk")).unwrap();
+    until_printed(&rig.site, "doctor", "the free disk space of", true).await;
+}
+
+async fn until_printed(site: &Site, command: &str, text: &str, is_printed: bool) {
+    eventually(async || {
+        let output = configured(site, command).await;
+        (output.out.contains(text) == is_printed).then_some(()).ok_or(output.out + &output.err)
+    })
+    .await;
 }
 
 #[tokio::test]
