@@ -12,6 +12,7 @@ mod election;
 mod events;
 
 mod link;
+mod no_space;
 mod recorder;
 pub mod rival;
 mod rollback;
@@ -30,7 +31,6 @@ use crate::etcd::survey::ConnectError;
 use crate::report::outage::Outage;
 use crate::stop::Shutdown;
 use crate::vaults::KeyFileDigest;
-use election::Grant;
 use holdfast_api::client::ClientError;
 use holdfast_vault::access::Access;
 use holdfast_vault::chain::ChainError;
@@ -244,37 +244,6 @@ impl Log<'_> {
     async fn refresh(&self, open: &mut OpenVault) -> Result<bool, ChainError> {
         self.renew_keys(open).await;
         open.vault.refresh().await.map(|()| !open.vault.chain().catalogue().is_empty())
-    }
-
-    /// Asks for the lease. During NOSPACE the last writer goes on without it, and another agent
-    /// only after it has seen the log stand still. A writer without the lease may be in another
-    /// cluster, so nobody is its standby.
-    #[holdfast_vault::boxed(?Send)]
-    async fn is_elected(
-        &self,
-        lease: &election::Lease,
-        vault: &mut Vault,
-    ) -> Result<bool, LogError> {
-        let answer = lease.request().await?;
-        if answer != Grant::NoSpace || !rival::is_possible(vault, &self.context.shared.lock().state)
-        {
-            return Ok(answer != Grant::Taken);
-        }
-        self.set_role(Role::Undecided);
-        self.link.has_writer_without_lease.send_replace(true);
-        loop {
-            let epoch = vault.head().epoch;
-            let sign = rival::evidence(&self.context.config, vault).await?;
-            if !rival::is_full(&lease.client).await {
-                tokio::time::sleep(election::HEAD_START).await;
-                return Ok(false);
-            }
-            if sign.is_none() && vault.head().epoch == epoch {
-                self.silent_epoch.set(epoch);
-                return Ok(true);
-            }
-            tracing::debug!("Another agent writes the revision log during NOSPACE.");
-        }
     }
 
     /// Waits until there is a snapshot to continue, and no other agent does it.

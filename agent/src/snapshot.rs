@@ -23,6 +23,7 @@ mod from_log;
 mod from_server;
 pub mod import;
 mod majority;
+mod old_keys;
 mod plan;
 mod recognition;
 mod store;
@@ -181,6 +182,7 @@ impl<'a> Round<'a> {
     async fn attempt(&self, vault: &mut Vault) -> Result<RoundReport, RoundError> {
         self.timed("store", vault.refresh()).await?;
         self.metrics.store_reachable.set(1);
+        self.forget_settled_refusal(vault);
         let known = vault.head().number;
         let incident = self.link.incident();
         let mut left_log = self.left_log(vault, incident.as_ref()).await;

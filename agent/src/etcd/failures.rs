@@ -105,6 +105,18 @@ pub(crate) fn forget_replaced(known: &mut Vec<FailedMember>, voters: &[u64]) {
     });
 }
 
+/// Records that every outvoted member may have writes that the majority has lost.
+pub(crate) fn doubt_majority(known: &mut [FailedMember]) {
+    for member in known.iter_mut().filter(|one| one.dissent() == Some(Dissent::NotAhead)) {
+        DISSENTS[Dissent::Ahead as usize].1.clone_into(&mut member.reason);
+    }
+}
+
+/// Forgets the voters that were silent during a refusal. One that is out of reach never votes.
+pub(crate) fn forget_silent(known: &mut Vec<FailedMember>) {
+    known.retain(|one| one.dissent() != Some(Dissent::Silent));
+}
+
 /// The ballots of all other members.
 pub(crate) fn without(ballots: &[Ballot], members: &[FailedMember]) -> Vec<Ballot> {
     ballots.iter().filter(|ballot| !members.iter().any(|one| one.is(ballot.id))).cloned().collect()

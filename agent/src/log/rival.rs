@@ -24,6 +24,10 @@ use std::time::{Duration, Instant};
 
 /// What a writer may take beyond its schedule to store an object.
 const DELAY: Duration = Duration::from_secs(2);
+/// The longest time between two looks at the log.
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+/// A writer without the lease asks for it within this time.
+const GRANT_DELAY: Duration = Duration::from_secs(3);
 /// A lease that exists for longer than this is renewed.
 const LONGEST_LEASE: Duration = Duration::from_secs(10);
 /// How far the writer's clock may be behind.
@@ -134,22 +138,48 @@ pub(crate) async fn evidence_against_successor(
     })))
 }
 
-/// The sign of life of a writer in another cluster, for a cluster with the same history so far: it
-/// may run on a copy of a member's disk. A writer in this cluster renews the lease.
+/// A living writer of the log, for a cluster with the same history so far.
+pub(crate) enum Twin {
+    /// It is in another cluster, which may run on a copy of a member's disk. With its sign of life.
+    Certain(String),
+    /// It may be in this cluster too, which grants no lease during NOSPACE.
+    Possible(String),
+}
+
+/// `None`: no writer lives, or it renews the lease in this cluster.
 pub(crate) async fn evidence_against_twin(
     context: &Context,
     vault: &mut Vault,
     client: &Client,
-) -> Result<Option<String>, ChainError> {
+) -> Result<Option<Twin>, ChainError> {
+    let may_be_full = async || has_no_space(client).await.unwrap_or(true);
+    let was_full = may_be_full().await;
     let Some(sign) = evidence(&context.config, vault).await? else { return Ok(None) };
-    Ok((!is_lease_renewed(client, vault).await.unwrap_or(false)).then_some(sign))
+    if was_full {
+        let is_here = is_lease_renewed(client, vault).await.unwrap_or(false);
+        return Ok((!is_here).then_some(Twin::Possible(sign)));
+    }
+    // If the alarm has just been disarmed, a writer in this cluster gets its lease or the next
+    // alarm within a moment.
+    for pause in [Duration::ZERO, GRANT_DELAY] {
+        tokio::time::sleep(pause).await;
+        if is_lease_renewed(client, vault).await.unwrap_or(false) {
+            return Ok(None);
+        }
+    }
+    Ok(Some(if may_be_full().await { Twin::Possible(sign) } else { Twin::Certain(sign) }))
 }
 
 /// Whether etcd has the alarm NOSPACE. The log's writer may have no lease then, and nothing else
 /// tells its cluster from a twin.
 pub(crate) async fn is_full(client: &Client) -> bool {
-    let status = client.maintenance().status(StatusRequest {}).await;
-    status.is_ok_and(|status| alarmed_members(&status.get_ref().errors, "NOSPACE").count() > 0)
+    has_no_space(client).await.unwrap_or(false)
+}
+
+/// `None`: etcd does not answer.
+async fn has_no_space(client: &Client) -> Option<bool> {
+    let status = client.maintenance().status(StatusRequest {}).await.ok()?;
+    Some(alarmed_members(&status.get_ref().errors, "NOSPACE").count() > 0)
 }
 
 /// Watches the log until even an idle cluster would have added to it, unless it is long overdue or
@@ -197,8 +227,12 @@ async fn watch(
         seconds = watch.as_secs(),
         "Watching whether another cluster still writes the revision log."
     );
-    let (end, host) = (Instant::now() + watch, epoch.host_name().escape_debug());
-    while Instant::now() < end {
+    let (began, host) = (Instant::now(), epoch.host_name().escape_debug());
+    // The last look comes after the time, also if this process was paused.
+    let mut is_over = false;
+    while !is_over {
+        let left = watch.saturating_sub(began.elapsed());
+        is_over = left.is_zero();
         match vault.access().read_log(epoch.epoch, number + 1).await {
             Ok(next) if is_sign_of_life(&next.message, last_ms, now_ms) => {
                 let (revision, time) =
@@ -210,7 +244,9 @@ async fn watch(
             Ok(_) => number += 1,
             Err(error) if !error.is_loss() => return Err(error),
             Err(_) => {
-                tokio::time::sleep(Duration::from_millis(500)).await;
+                // An idle writer takes a minute, so the pauses grow.
+                let pause = (began.elapsed() / 2).clamp(ASK_EVERY, LONGEST_PAUSE);
+                tokio::time::sleep(pause.min(left)).await;
                 vault.refresh().await?;
                 // Whoever has begun a new epoch has asked the same question, or is that writer.
                 if current_epoch(vault).is_none_or(|now| now.epoch != epoch.epoch) {

@@ -3,7 +3,7 @@
 use super::LogError;
 use super::election::Lease;
 use super::recorder::Recorder;
-use super::rival;
+use super::rival::{self, Twin};
 use super::source::Source;
 use super::{Incident, Log, OpenVault, Role};
 use crate::config::machine;
@@ -143,7 +143,11 @@ impl Log<'_> {
     }
 
     /// Whether the cluster continues the vault. One member that differs does not speak for it.
-    async fn continuity(&self, end: &HistoryEnd, client: &Client) -> Result<Continuity, LogError> {
+    pub(super) async fn continuity(
+        &self,
+        end: &HistoryEnd,
+        client: &Client,
+    ) -> Result<Continuity, LogError> {
         let (member, header) = client.serving().await?;
         let own = end.ask(member).await?;
         if (matches!(own, Continuity::Differs(_)) || self.is_outvoted(header.member_id))
@@ -190,17 +194,21 @@ impl Log<'_> {
         if is_doubted {
             // The agents on standby would take the renewals for those of the writer.
             lease.resign().await;
-            if let Some(sign) =
-                rival::evidence_against_twin(self.context, vault, &lease.client).await?
-            {
-                self.context.shared.lock().state.refused =
-                    Some(ClusterMark { is_twin: true, ..own });
-                self.link.round_wanted.notify_one();
-                return Err(LogError::Rival(sign));
+            match rival::evidence_against_twin(self.context, vault, &lease.client).await? {
+                Some(Twin::Certain(sign)) => return Err(self.refuse_twin(own, sign)),
+                Some(Twin::Possible(_)) => {}
+                None => self.silent_epoch.set(epoch),
             }
-            self.silent_epoch.set(epoch);
         }
         Ok(!is_doubted)
+    }
+
+    /// Keeps this cluster, `own`, from writing until a round finds it to be the vault's.
+    pub(super) fn refuse_twin(&self, own: ClusterMark, sign: String) -> LogError {
+        self.context.shared.lock().state.refused = Some(ClusterMark { is_twin: true, ..own });
+        self.link.has_rival.send_replace(true);
+        self.link.round_wanted.notify_one();
+        LogError::Rival(sign)
     }
 
     /// Ends when the chain ends the epoch. While the store is away, nothing can.

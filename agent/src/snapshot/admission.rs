@@ -5,16 +5,14 @@ use super::take::{Content, Target};
 use super::{MemberSnapshot, Round, RoundError};
 use crate::etcd::member::{Candidate, MemberStatus, NoMember};
 use crate::log::Role;
-use crate::log::rival::{self, Rule};
+use crate::log::rival::{self, Rule, Twin};
 use crate::report::alarm::{Alarm, AlarmId};
 use crate::report::state::ClusterMark;
 use holdfast_policies::duration::millis;
 use holdfast_policies::history::{self, Admission, Doubts};
 use holdfast_restore::evidence::is_refused;
 use holdfast_vault::Vault;
-use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::snapshot::{IfSuspect, Outcome, SnapshotOptions};
-use std::ops::Range;
 
 impl Round<'_> {
     /// Fails unless the cluster may begin a lineage. Gives whether that lineage is confirmed.
@@ -73,17 +71,16 @@ impl Round<'_> {
         }
         let refused = ClusterMark { is_twin: true, ..mark(vault, &choice.status) };
         let was_refused = earlier.is_some_and(|earlier| earlier.lineage == refused.lineage);
-        let was_full = rival::is_full(&client).await;
         let evidence = match rival::is_lease_renewed(&client, vault).await {
             Ok(true) => None,
-            _ if was_refused => Some(rival::EARLIER.to_owned()),
+            _ if was_refused => Some(Twin::Certain(rival::EARLIER.to_owned())),
             Err(_) if !self.link.has_rival() => None,
             _ => rival::evidence_against_twin(self.context, vault, &client).await?,
         };
         let reason = "that agent does not hold the lease in this cluster".to_owned();
         match evidence {
             Some(_) if self.takes_over => Ok(Some(reason)),
-            Some(evidence) if was_full && !was_refused => {
+            Some(Twin::Possible(evidence)) => {
                 let reason = format!(
                     "during NOSPACE, only the agent that writes the revision log takes one \
                      ({evidence}); run `holdfast reclaim`"
@@ -91,17 +88,21 @@ impl Round<'_> {
                 let member = Candidate { endpoint: choice.endpoint, reason, usable: false };
                 Err(NoMember::NoneUsable(vec![member]).into())
             }
-            Some(evidence) => Err(RoundError::StillWritten { evidence, reason, refused }),
+            Some(Twin::Certain(evidence)) => {
+                Err(RoundError::StillWritten { evidence, reason, refused })
+            }
             None => Ok(None),
         }
     }
 
     /// Asks the whole vault first if agreement with the newest snapshot would prove too little:
     /// after a refusal, if that snapshot is empty, or if a compaction hides where most keys went.
+    /// `compacted_end`: the vault's newest revision, if the cluster has compacted it.
     pub(super) async fn check_doubts(
         &self,
         vault: &mut Vault,
         taken: &MemberSnapshot,
+        compacted_end: Option<i64>,
         alarms: &mut Vec<Alarm>,
     ) -> Result<Option<Recognition>, RoundError> {
         let latest = vault.chain().catalogue().latest().filter(|_| vault.relief_of().is_none());
@@ -120,8 +121,8 @@ impl Round<'_> {
             && is_far_below(vault.newest_facts().await?.key_count);
         let is_doubted = has_differed || was_refused || has_shrunk || latest.record_count == 0;
         // The log may have far more keys than the snapshot.
-        let hidden = latest.revision + 1..now.compact_revision;
-        if self.takes_over || !is_doubted && !log_ends_in(vault, hidden).await {
+        let has_gap = compacted_end.is_some_and(|end| end > latest.revision);
+        if self.takes_over || !is_doubted && !has_gap {
             return Ok(None);
         }
         let mut found = Recognition::collect(vault, taken).await?;
@@ -198,17 +199,6 @@ impl Round<'_> {
         }
         Ok(())
     }
-}
-
-/// Whether the log after the newest snapshot is known to end in one of these revisions.
-#[holdfast_vault::boxed(?Send)]
-async fn log_ends_in(vault: &Vault, revisions: Range<i64>) -> bool {
-    if revisions.is_empty() || vault.head().log_epochs().is_empty() {
-        return false;
-    }
-    let found = Restorable::of(vault.chain(), Scope::Newest).await;
-    let end = found.ok().and_then(|found| found.recovery_point());
-    end.is_some_and(|end| revisions.contains(&end.revision))
 }
 
 /// The cluster, with the vault's lineage.

@@ -3,12 +3,13 @@
 
 use super::admission::mark;
 use super::findings::{MOST_FINDINGS, committed_entry, lost_objects, raise_alarms};
+use super::old_keys::compacted_end;
 use super::recognition::Recognition;
 use super::take::Content;
 use super::{MemberSnapshot, Round, RoundError, RoundReport, Stored};
 use crate::etcd::contested::{self, Side, Verdict};
-use crate::etcd::v2;
 use crate::etcd::voters::Voters;
+use crate::etcd::{failures, v2};
 use crate::report::alarm::{Alarm, AlarmId};
 use holdfast_core::versions::too_old_warning;
 use holdfast_policies::clocks::Agreement;
@@ -70,10 +71,14 @@ impl Round<'_> {
         }
         let v2_keys =
             v2::find(&self.config.etcd, &taken.client, &taken.choice.status.version).await;
+        let is_accepted = taken.linearizable && vault.relief_of().is_none();
+        if is_accepted {
+            failures::forget_silent(&mut self.context.shared.lock().state.failed_members);
+        }
         alarms.extend(self.member_alarms());
         alarms.extend(self.agreement().await?.alarm());
         let state = &mut self.context.shared.lock().state;
-        if taken.linearizable && vault.relief_of().is_none() {
+        if is_accepted {
             state.follow(mark(vault, &taken.choice.status));
             state.unrelated = None;
         }
@@ -104,10 +109,17 @@ impl Round<'_> {
         options: &SnapshotOptions,
         alarms: &mut Vec<Alarm>,
     ) -> Result<Outcome, RoundError> {
-        self.check_hidden_loss(vault, taken).await?;
-        let before = vault.head().lineage.clone();
-        let doubts = self.check_doubts(vault, taken, alarms).await?;
-        let differs = doubts.as_ref().and_then(|found| found.evidence.difference.clone());
+        let (before, end) = (vault.head().lineage.clone(), compacted_end(vault, taken).await?);
+        let mut differs = None;
+        if end.is_some() {
+            self.check_hidden_loss(vault, taken).await?;
+            if options.left_log.is_none() {
+                differs = self.compare_old_keys(vault, taken).await?;
+            }
+        }
+        let doubts = self.check_doubts(vault, taken, end, alarms).await?;
+        let differs =
+            doubts.as_ref().and_then(|found| found.evidence.difference.clone()).or(differs);
         let is_chosen =
             self.takes_over && self.state.was_refused(&mark(vault, &taken.choice.status));
         let differs = differs.or(is_chosen.then(|| "it was refused before".to_owned()));

@@ -3,9 +3,10 @@
 //!
 //! `HOLDFAST_SEED` sets the first seed, and `HOLDFAST_SEQUENCES` their number.
 
+mod old_disks;
+
 use super::logged::{active, delete, put, reconfigure, switch_log_on, write};
 use super::recorded::configured;
-use crate::changes::copy_folder;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{Cluster, Etcd, Options};
 use holdfast_tests::objects::Random;
@@ -127,6 +128,12 @@ impl Rig {
     }
 }
 
+fn seeds() -> std::ops::Range<u64> {
+    let number = |name| std::env::var(name).map_or(1, |text| text.parse().unwrap());
+    let first = number("HOLDFAST_SEED");
+    first..first + number("HOLDFAST_SEQUENCES")
+}
+
 async fn run(fault: Fault, circumstances: &[Circumstance]) {
     use Circumstance::*;
     println!("{fault:?}, {circumstances:?}");
@@ -188,9 +195,7 @@ async fn run(fault: Fault, circumstances: &[Circumstance]) {
 #[ignore = "needs upstream's etcd"]
 async fn the_vault_ends_with_the_data_of_the_majority_in_seeded_clusters() {
     use Circumstance::*;
-    let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let first = number("HOLDFAST_SEED", 1);
-    for seed in first..first + number("HOLDFAST_SEQUENCES", 1) {
+    for seed in seeds() {
         let mut random = Random::new(seed);
         let faults = [Fault::SkippedPut, Fault::SkippedDeletion, Fault::ChangedValue];
         let all = [Leads, AllEndpoints, HasFed, LaterWrites, Compaction, Daemon, Replacement];
@@ -255,51 +260,18 @@ async fn two_members_that_differ_replace_nothing() {
     assert!(configured(&rig.site, "status").await.out.contains("there is no majority"));
     assert_eq!(rig.in_vault("").await, rig.in_member(0));
     rig.cluster.members[1].boot().await;
-    rig.site.back_up().await;
-    assert_eq!(rig.in_vault("").await, rig.in_member(2), "the third vote decides");
+    // The member may have been right when it was refused, whatever its revision is by now.
+    for site in [&rig.site.neighbour(), &rig.site] {
+        assert!(configured(site, "backup").await.err.contains("the majority may have lost writes"));
+    }
+    let status = configured(&rig.site, "status").await.out;
+    assert!(status.contains("keep its data") && !status.contains("replace that"), "{status}");
+    assert!(configured(&rig.site, "backup --take-over").await.succeeded);
+    assert_eq!(rig.in_vault("").await, rig.in_member(2));
 }
 
 #[tokio::test]
 #[ignore = "needs upstream's etcd"]
 async fn a_changed_value_is_found_in_an_idle_cluster_after_a_compaction() {
     run(Fault::ChangedValue, &[Circumstance::Compaction]).await;
-}
-
-#[tokio::test]
-#[ignore = "needs upstream's etcd"]
-async fn two_old_disks_replace_nothing_while_the_third_member_is_silent() {
-    let mut rig = Rig::start().await;
-    rig.cluster.elect(2).await;
-    for (at, member) in rig.cluster.members[..2].iter_mut().enumerate() {
-        member.stop().await;
-        copy_folder(member.data_dir(), &rig.site.path(&at.to_string()));
-        member.boot().await;
-    }
-    rig.write_keys("precious", 3).await;
-    rig.site.back_up().await;
-    let right = rig.in_member(2);
-    for member in &mut rig.cluster.members {
-        member.kill().await;
-    }
-    rig.cluster.members.truncate(2);
-    for (at, member) in rig.cluster.members.iter_mut().enumerate() {
-        std::fs::remove_dir_all(member.data_dir()).unwrap();
-        copy_folder(&rig.site.path(&at.to_string()), member.data_dir());
-        member.spawn();
-    }
-    rig.catch_up().await;
-    assert!(!configured(&rig.site, "backup").await.succeeded);
-    assert!(configured(&rig.site, "status").await.out.contains("keep its data"));
-    // A compaction hides the difference from an agent that has never seen it.
-    let client = rig.cluster.members[0].client();
-    for _ in 0..9 {
-        let revision = write(&client, [put("/later", "value", 0)]).await;
-        contents::compact(&client, revision).await.unwrap();
-    }
-    std::fs::remove_dir_all(rig.site.path("state")).unwrap();
-    assert!(!configured(&rig.site, "backup").await.succeeded);
-    assert_eq!(rig.in_vault("").await, right);
-    assert!(configured(&rig.site, "backup --take-over").await.out.contains("history differs"));
-    assert!(!rig.site.back_up().await.out.contains("ALARM"));
-    assert_eq!(rig.in_vault("").await, rig.in_member(0));
 }

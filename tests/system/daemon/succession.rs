@@ -284,7 +284,11 @@ async fn an_emptied_cluster_stays_refused_however_long_it_runs() {
 
 #[tokio::test]
 async fn a_compaction_lets_no_emptied_cluster_pass_an_agent_without_a_state() {
-    for is_seen_early in [true, false] {
+    for (is_seen_early, has_old_key, words) in [
+        (true, false, "refused before"),
+        (false, false, "whether etcd has lost its data"),
+        (false, true, "it has another history"),
+    ] {
         let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
         prepare(&site, &etcd).await;
         put_routes(&etcd).await;
@@ -294,13 +298,16 @@ async fn a_compaction_lets_no_emptied_cluster_pass_an_agent_without_a_state() {
             site.refuse(&once(&site, &[])).await;
             std::fs::remove_dir_all(site.path("state")).unwrap();
         }
-        let revision = put_each(&etcd, &["first"; 30]).await;
-        contents::compact(&etcd.client(), revision).await.unwrap();
+        put_each(&etcd, &["first"; 30]).await;
+        // The key has more versions than the revisions since the backup allow.
+        if !has_old_key {
+            write(&etcd.client(), [delete("first")]).await;
+        }
+        contents::compact(&etcd.client(), put_each(&etcd, &["first"]).await).await.unwrap();
         let round = site.run(&once(&site, &[])).await;
-        let words = if is_seen_early { "refused before" } else { "whether etcd has lost its data" };
         let status = printed(&site, "status -o json").await;
         assert!(status.contains(words), "{words}: {} {}", status.replace('\n', ""), round.err);
-        assert_eq!(printed(&site, "ls route").await.is_empty(), !is_seen_early);
+        assert_eq!(printed(&site, "ls route").await.is_empty(), !is_seen_early && !has_old_key);
         site.succeed(&site.on_vault(&["vault", "prune", "--keep-last", "1"])).await;
         let kept = site.snapshots().await[0]["number"].to_string();
         let routes = printed(&site, &format!("ls route --snapshot {kept}")).await;
@@ -445,6 +452,8 @@ async fn a_wiped_cluster_with_as_many_other_keys_does_not_displace_the_last_good
     prepare_empty(&site, &etcd).await;
     wipe(&mut etcd, &site).await;
     put_each(&etcd, &["busy"; 30]).await;
+    // That key was created in a revision of the vault, which would prove the loss.
+    write(&etcd.client(), [delete("busy")]).await;
     contents::compact(&etcd.client(), write(&etcd.client(), keys("new")).await).await.unwrap();
     super::running::configure(&site, "prune: {enabled: false}\n", "");
     assert!(site.back_up().await.out.contains("whether etcd has lost its data"));

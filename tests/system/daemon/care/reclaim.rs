@@ -1,13 +1,15 @@
 //! From NOSPACE back to accepted writes.
 
-use super::super::logged::{ACTIVE, active, delete, reconfigure, write};
+use super::super::logged::{ACTIVE, active, delete, put, reconfigure, write};
 use super::super::recorded::configured;
 use super::{Agent, Etcd, QUOTA_BYTES, Rig, delay, hears};
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{BUNDLED, Options};
 use holdfast_tests::objects::Random;
+use holdfast_tests::site::Site;
 use holdfast_tests::workload::until;
 use jiff::Timestamp;
+use std::process::Stdio;
 
 const WATCHES: &str = "Another agent writes the revision log during NOSPACE.";
 const AUTOMATIC: &str = "care: {onNoSpace: true}\n";
@@ -52,12 +54,7 @@ async fn one_command_ends_nospace_of_upstream() {
 #[tokio::test]
 async fn live_data_is_named_and_kept_also_without_a_vault() {
     let mut rig = Rig::start(holdfast_peers::any_etcd(), 1, "").await;
-    rig.overfill(u64::MAX).await;
-    // A defragmentation alone would pack it below the old quota.
-    let member = &mut rig.cluster.members[0];
-    member.stop().await;
-    member.flags().push(format!("--quota-backend-bytes={}", QUOTA_BYTES * 3 / 4));
-    member.boot().await;
+    rig.overfill_with_live_data().await;
     let command = ["reclaim", "--yes", "--endpoints", &rig.etcd().endpoint()];
     assert!(rig.site.refuse(&command).await.contains("most of all /app/state/ ("));
     assert!(rig.has_alarm() && rig.has_revision(2).await);
@@ -107,7 +104,38 @@ async fn the_log_goes_on_during_nospace_with_one_writer() {
 }
 
 #[tokio::test]
-async fn a_copy_of_a_full_cluster_does_not_get_the_vault_by_a_reclaim() {
+#[ignore = "needs upstream's etcd"]
+async fn the_log_of_another_node_is_the_backup_once_it_has_caught_up_and_the_hashes_agree() {
+    const VALUE: &str = "a-value-that-stands-nowhere-else";
+    let mut rig = Rig::start("3.6", 3, "").await;
+    let (client, site) = (rig.etcd().client(), rig.site.neighbour());
+    write(&client, [put("precious", VALUE, 0)]).await;
+    rig.overfill(9).await;
+    let mut writer = active(&rig.site).await;
+    writer.stored(rig.revision().await).await;
+    writer.logged("etcd needs care.").await;
+    rig.cluster.elect(0).await;
+    let member = &mut rig.cluster.members[2];
+    member.stop().await;
+    member.patch(VALUE, 0, b"A");
+    member.boot().await;
+    writer.signal("STOP");
+    write(&client, [delete("/app/state/0")]).await;
+    let (config, output) = (site.path("agent.yaml"), site.path("reclaim"));
+    let mut command = site.command(&["reclaim", "--yes", "--config", config.to_str().unwrap()]);
+    command.env("HOLDFAST_LOG", "info").stdout(Stdio::null());
+    command.stderr(std::fs::File::create(&output).unwrap());
+    let mut reclaim = tokio::process::Command::from(command).kill_on_drop(true).spawn().unwrap();
+    let printed = || std::fs::read_to_string(&output).unwrap();
+    until("the wait for the log", || printed().contains("Waiting for the revision log")).await;
+    writer.signal("CONT");
+    assert!(!reclaim.wait().await.unwrap().success());
+    assert!(printed().contains("the members differ"), "{}", printed());
+    assert!(rig.has_revision(3).await);
+}
+
+/// A full cluster, and a second one on a copy of its disk, with a site for the same vault.
+async fn full_twins() -> (Rig, Site, Etcd) {
     let mut rig = Rig::start(holdfast_peers::any_etcd(), 1, "").await;
     rig.overfill(9).await;
     let (site, member) = (rig.site.neighbour(), &mut rig.cluster.members[0]);
@@ -117,6 +145,40 @@ async fn a_copy_of_a_full_cluster_does_not_get_the_vault_by_a_reclaim() {
     let options = Options { extra: member.flags().clone(), ..Options::new(member.version()) };
     let copy = Etcd::start_with(options.with_data_dir(&site.path("copy"))).await;
     reconfigure(&site, &rig.etcd().endpoint(), &copy.endpoint());
+    (rig, site, copy)
+}
+
+#[tokio::test]
+async fn a_full_twin_is_refused_once_either_cluster_has_written_and_stays_so() {
+    let check = async |is_twin_ahead: bool| {
+        let (rig, site, copy) = full_twins().await;
+        let mut own = active(&rig.site).await;
+        own.stored(rig.revision().await).await;
+        if !is_twin_ahead {
+            // Each call is a raft entry, so the twin seems to lag behind that snapshot.
+            assert!((0..6).all(|_| rig.has_alarm()));
+            rig.site.back_up().await;
+        }
+        let writing = if is_twin_ahead { &copy } else { rig.etcd() };
+        write(&writing.client(), [delete("/app/state/0")]).await;
+        own.stored(rig.revision().await).await;
+        let mut other = Agent::start(&site, &[]);
+        other.says(503, "--take-over").await;
+        let snapshots = rig.site.snapshots().await.len();
+        own.signal("TERM");
+        own.ended().await;
+        assert!(configured(&site, "backup").await.err.contains("--take-over"));
+        assert_eq!(
+            (other.metric(ACTIVE), rig.site.snapshots().await.len()),
+            (Some(0.0), snapshots)
+        );
+    };
+    tokio::join!(check(false), check(true));
+}
+
+#[tokio::test]
+async fn a_copy_of_a_full_cluster_does_not_get_the_vault_by_a_reclaim() {
+    let (rig, site, copy) = full_twins().await;
     let mut own = active(&rig.site).await;
     let mut other = Agent::start(&site, &[]);
     other.logged(WATCHES).await;

@@ -271,7 +271,13 @@ fn refusal(
         HistoryMatch::Same => {
             options.left_log.clone().map(|reason| Outcome::Diverged { fork: source.fork(), reason })
         }
-        HistoryMatch::Late { reason } => Some(Outcome::Late { reason }),
+        // A few raft entries less do not make a current member late if the log contradicts it.
+        HistoryMatch::Late { reason } => Some(match options.left_log.clone() {
+            Some(reason) if source.linearizable => {
+                Outcome::Diverged { fork: source.fork(), reason }
+            }
+            _ => Outcome::Late { reason },
+        }),
         HistoryMatch::Diverged { fork, reason } => Some(Outcome::Diverged { fork, reason }),
         HistoryMatch::Unrelated { reason } => Some(Outcome::Unrelated { reason }),
     }

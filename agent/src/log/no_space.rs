@@ -1,0 +1,77 @@
+//! Who writes the log during NOSPACE, when etcd grants no lease.
+//!
+//! The last writer goes on, and another agent only after it has seen the log stand still. A writer
+//! without the lease may be in another cluster, so nobody is its standby: a waiting agent keeps
+//! comparing the log with its own etcd.
+
+use super::election::{Grant, HEAD_START, Lease};
+use super::{Log, LogError, Role, rival};
+use crate::etcd::continuity::{Continuity, HistoryEnd};
+use crate::report::state::ClusterMark;
+use holdfast_vault::{Vault, log};
+use std::time::{Duration, Instant};
+
+/// A writer that shows a sign of life this long after a revision, but lacks it, follows another
+/// cluster. That is well above the delay and the difference of clocks that such a sign allows.
+const LONGEST_LAG: Duration = Duration::from_secs(30);
+
+impl Log<'_> {
+    /// Asks for the lease. `true`: this agent may try to take the log over.
+    #[holdfast_vault::boxed(?Send)]
+    pub(super) async fn is_elected(
+        &self,
+        lease: &Lease,
+        vault: &mut Vault,
+    ) -> Result<bool, LogError> {
+        let answer = lease.request().await?;
+        if answer != Grant::NoSpace || !rival::is_possible(vault, &self.context.shared.lock().state)
+        {
+            return Ok(answer != Grant::Taken);
+        }
+        self.set_role(Role::Undecided);
+        let result = self.wait_for_silence(lease, vault).await;
+        self.link.has_writer_without_lease.send_replace(false);
+        result
+    }
+
+    async fn wait_for_silence(&self, lease: &Lease, vault: &mut Vault) -> Result<bool, LogError> {
+        // A revision of this cluster that the log lacks, and the writer's last overdue sign.
+        let (mut missing, mut late_sign) = (None::<(i64, Instant)>, None);
+        loop {
+            let (end, _) =
+                HistoryEnd::of(vault, &log::Log::list_ends(vault.chain()).await?).await?;
+            // The takeover refuses a cluster that differs or was refused, while the writer lives.
+            let Continuity::Continues { header, .. } = self.continuity(&end, &lease.client).await?
+            else {
+                return Ok(true);
+            };
+            let lineage = vault.head().lineage.clone().unwrap_or_default().lineage_id;
+            let own = ClusterMark::new(&lineage, header.cluster_id, 0);
+            if self.context.shared.lock().state.was_refused(&own) {
+                return Ok(true);
+            }
+            missing.take_if(|(revision, _)| *revision <= end.revision);
+            if let Some(((revision, _), sign)) = missing.zip(late_sign) {
+                let sign = format!("{sign}, but not revision {revision} of this cluster");
+                return Err(self.refuse_twin(own, sign));
+            }
+            if header.revision > end.revision {
+                missing.get_or_insert((header.revision, Instant::now()));
+            }
+            self.link.has_writer_without_lease.send_replace(true);
+            let is_late = missing.is_some_and(|(_, since)| since.elapsed() > LONGEST_LAG);
+            let epoch = vault.head().epoch;
+            let sign = rival::evidence(&self.context.config, vault).await?;
+            if !rival::is_full(&lease.client).await {
+                tokio::time::sleep(HEAD_START).await;
+                return Ok(false);
+            }
+            if sign.is_none() && vault.head().epoch == epoch {
+                self.silent_epoch.set(epoch);
+                return Ok(true);
+            }
+            late_sign = sign.filter(|_| is_late);
+            tracing::debug!("Another agent writes the revision log during NOSPACE.");
+        }
+    }
+}
