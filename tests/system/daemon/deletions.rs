@@ -295,7 +295,14 @@ async fn the_log_has_large_deletions(version: &str, count: usize) {
     prepare(&site, &etcd).await;
     let mut agent = active(&site).await;
     write(&client, [delete_prefix("/registry/pods/")]).await;
-    client.lease().lease_revoke(LeaseRevokeRequest { id: lease }).await.unwrap();
+    // On a busy machine, upstream gives up waiting for so many deletions, but carries them out.
+    holdfast_tests::workload::eventually(async || {
+        match client.lease().lease_revoke(LeaseRevokeRequest { id: lease }).await {
+            Err(status) if !status.message().ends_with("lease not found") => Err(status),
+            _ => Ok(()),
+        }
+    })
+    .await;
     agent.stored(write(&client, [put("after", "", 0)]).await).await;
     assert_eq!(agent.metric(INCIDENTS), Some(0.0), "{}", agent.tail());
     drop(agent);
