@@ -16,6 +16,7 @@ mod no_space;
 mod recorder;
 pub mod rival;
 mod rollback;
+mod signs;
 mod source;
 mod spool;
 mod term;

@@ -251,6 +251,11 @@ impl Site {
         self.environment = variables.to_vec();
     }
 
+    /// Adds a variable to those.
+    pub fn add_variable(&mut self, name: &'static str, value: &str) {
+        self.environment.push((name, value.to_owned()));
+    }
+
     /// Like [`Site::command`], with the binary of another version.
     pub fn command_of(&self, program: &Path, args: &[impl AsRef<str>]) -> std::process::Command {
         let args: Vec<&str> = args.iter().map(AsRef::as_ref).collect();

@@ -74,3 +74,17 @@ async fn init_continues_after_a_kill_at_any_call() {
         open_and_check(&inner).await;
     }
 }
+
+/// A gateway refuses a create if another run's deletion has just removed the folder.
+#[tokio::test]
+async fn a_refused_test_object_is_no_verdict_on_the_store() {
+    let inner = memory();
+    let dying = Arc::new(Faulty::new(inner.clone()));
+    (2..100).for_each(|call| dying.at_call(call, Fault::FailBefore));
+    assert!(Vault::init(over(dying), options(1)).await.is_err());
+    // The same seed gives the same name.
+    let name = names(&inner, "probe/").await.pop().unwrap();
+    over(inner.clone()).put(&name, "second".into()).await.unwrap();
+    Vault::init(over(inner.clone()), options(1)).await.unwrap();
+    assert!(names(&inner, "probe/").await.is_empty());
+}

@@ -33,6 +33,8 @@ pub(super) struct MemberState {
     pub(super) quota: Option<u64>,
     /// The free bytes on its disk.
     pub(super) room: Option<u64>,
+    /// Otherwise the agent that has measured them may have died since, and the disk filled up.
+    pub(super) is_room_recent: bool,
 }
 
 /// How near the fullest member is to its quota.
@@ -159,6 +161,7 @@ impl Cluster {
             metrics: Ok(Scrape::default()),
             quota: Some(1000 << 20),
             room: Some(u64::MAX),
+            is_room_recent: true,
         };
         Cluster { members: (1..=3).map(member).collect(), ..Cluster::default() }
     }

@@ -31,8 +31,8 @@ pub struct Inspector {
     disk: Disk,
     client: Option<Client>,
     pub(super) reached: BTreeMap<u64, Member>,
-    /// What the agents of other machines have measured.
-    rooms: Vec<Room>,
+    /// What the agents of other machines have measured, and whether they have just confirmed it.
+    rooms: Vec<(Room, bool)>,
     /// The room of this machine's member and the size of a database, by the last answers.
     own_room: Option<(Room, u64)>,
     /// The last answers.
@@ -53,8 +53,10 @@ impl Inspector {
         records: impl IntoIterator<Item = &'a AgentRecord>,
         now_ms: i64,
     ) {
-        let running = records.into_iter().filter_map(|record| record.running(now_ms));
-        self.rooms = running.filter_map(Room::of).collect();
+        let room = |record: &AgentRecord| {
+            Some((Room::of(record.running(now_ms)?)?, record.is_recent(now_ms)))
+        };
+        self.rooms = records.into_iter().filter_map(room).collect();
     }
 
     fn timeout(&self) -> Duration {
@@ -199,9 +201,13 @@ impl Inspector {
         let quota = (told != 0).then(|| told.max(0).unsigned_abs());
         let quota = quota.or(metrics.as_ref().ok().and_then(|metrics| metrics.quota));
         let quota = quota.or(self.care.quota.map(|size| size.bytes())).or(local.quota);
-        let room = local.rooms.iter().chain(&self.rooms).find(|room| room.member == id);
-        let room = room.map(|room| room.free_bytes);
-        (MemberState { listed, status, serves: false, metrics, quota, room }, Some(id).zip(member))
+        let mut rooms = local.rooms.iter().map(|room| (*room, true)).chain(self.rooms.clone());
+        let found = rooms.find(|(room, _)| room.member == id);
+        let is_room_recent = found.is_some_and(|(_, is_recent)| is_recent);
+        let room = found.map(|(room, _)| room.free_bytes);
+        let state =
+            MemberState { listed, status, serves: false, metrics, quota, room, is_room_recent };
+        (state, Some(id).zip(member))
     }
 
     async fn compare(&self, cluster: &mut Cluster, hashes: bool) {

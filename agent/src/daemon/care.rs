@@ -30,6 +30,7 @@ struct Examiner<'a> {
 
 /// Never ends.
 pub(super) async fn watch(context: &Context, link: &LogLink, care: &CareConfig) {
+    context.shared.lock().renews_room = care.reclaim.is_some() || care.on_no_space == Some(true);
     let reclaiming = ReclaimLink::default();
     tokio::join!(
         examine(context, link, care, &reclaiming),

@@ -5,15 +5,11 @@
 //! comparing the log with its own etcd.
 
 use super::election::{Grant, HEAD_START, Lease};
+use super::signs::Proof;
 use super::{Log, LogError, Role, rival};
 use crate::etcd::continuity::{Continuity, HistoryEnd};
 use crate::report::state::ClusterMark;
 use holdfast_vault::{Vault, log};
-use std::time::{Duration, Instant};
-
-/// A writer that shows a sign of life this long after a revision, but lacks it, follows another
-/// cluster. That is well above the delay and the difference of clocks that such a sign allows.
-const LONGEST_LAG: Duration = Duration::from_secs(30);
 
 impl Log<'_> {
     /// Asks for the lease. `true`: this agent may try to take the log over.
@@ -35,8 +31,9 @@ impl Log<'_> {
     }
 
     async fn wait_for_silence(&self, lease: &Lease, vault: &mut Vault) -> Result<bool, LogError> {
-        // A revision of this cluster that the log lacks, and the writer's last overdue sign.
-        let (mut missing, mut late_sign) = (None::<(i64, Instant)>, None);
+        // A revision of this cluster that the log lacked, and the writer's sign of life since. One
+        // that has kept its pace and still lacks the revision follows another cluster.
+        let mut lacked = None::<(i64, String)>;
         loop {
             let (end, _) =
                 HistoryEnd::of(vault, &log::Log::list_ends(vault.chain()).await?).await?;
@@ -50,18 +47,16 @@ impl Log<'_> {
             if self.context.shared.lock().state.was_refused(&own) {
                 return Ok(true);
             }
-            missing.take_if(|(revision, _)| *revision <= end.revision);
-            if let Some(((revision, _), sign)) = missing.zip(late_sign) {
+            if let Some((revision, sign)) = lacked.filter(|(revision, _)| *revision > end.revision)
+            {
                 let sign = format!("{sign}, but not revision {revision} of this cluster");
                 return Err(self.refuse_twin(own, sign));
             }
-            if header.revision > end.revision {
-                missing.get_or_insert((header.revision, Instant::now()));
-            }
+            let missing = Some(header.revision).filter(|own| *own > end.revision);
             self.link.has_writer_without_lease.send_replace(true);
-            let is_late = missing.is_some_and(|(_, since)| since.elapsed() > LONGEST_LAG);
+            let proof = if missing.is_some() { Proof::Pace } else { Proof::ClockOrPace };
             let epoch = vault.head().epoch;
-            let sign = rival::evidence(&self.context.config, vault).await?;
+            let sign = rival::evidence(&self.context.config, vault, proof).await?;
             if !rival::is_full(&lease.client).await {
                 tokio::time::sleep(HEAD_START).await;
                 return Ok(false);
@@ -70,7 +65,7 @@ impl Log<'_> {
                 self.silent_epoch.set(epoch);
                 return Ok(true);
             }
-            late_sign = sign.filter(|_| is_late);
+            lacked = missing.zip(sign);
             tracing::debug!("Another agent writes the revision log during NOSPACE.");
         }
     }

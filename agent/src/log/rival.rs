@@ -6,6 +6,7 @@
 //! vault back. A refusal is kept in the agent's state, and no silence of the writer ends it.
 
 use super::election::{ASK_EVERY, Lease, Renewals};
+use super::signs::{DELAY, LONGEST_PAUSE, Proof, Signs};
 use crate::config::{Config, RevisionLogConfig};
 use crate::context::Context;
 use crate::etcd::member::alarmed_members;
@@ -18,20 +19,16 @@ use holdfast_vault::chain::ChainError;
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::format::hex;
 use holdfast_vault::log::Log;
-use holdfast_vault::proto::{Lineage, LogEpoch, LogObject};
+use holdfast_vault::proto::{Lineage, LogEpoch};
 use holdfast_vault::{Vault, status};
 use std::time::{Duration, Instant};
 
-/// What a writer may take beyond its schedule to store an object.
-const DELAY: Duration = Duration::from_secs(2);
-/// The longest time between two looks at the log.
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 /// A writer without the lease asks for it within this time.
 const GRANT_DELAY: Duration = Duration::from_secs(3);
 /// A lease that exists for longer than this is renewed.
 const LONGEST_LEASE: Duration = Duration::from_secs(10);
-/// How far the writer's clock may be behind.
-const SKEW_MS: i64 = 10_000;
+/// How long the store may take to tell its time.
+const CLOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The evidence against a cluster that was refused before.
 pub(crate) const EARLIER: &str = "it did when this one was refused, and may only pause";
@@ -127,7 +124,7 @@ pub(crate) async fn evidence_against_successor(
         }
         (_, Some(epoch)) => epoch,
     };
-    let stored = evidence(&context.config, vault).await?;
+    let stored = evidence(&context.config, vault, Proof::ClockOrPace).await?;
     // The successor's agents cannot begin an epoch in this lineage, so a new one counts too.
     vault.refresh().await?;
     let begun = current_epoch(vault)
@@ -154,7 +151,9 @@ pub(crate) async fn evidence_against_twin(
 ) -> Result<Option<Twin>, ChainError> {
     let may_be_full = async || has_no_space(client).await.unwrap_or(true);
     let was_full = may_be_full().await;
-    let Some(sign) = evidence(&context.config, vault).await? else { return Ok(None) };
+    let Some(sign) = evidence(&context.config, vault, Proof::ClockOrPace).await? else {
+        return Ok(None);
+    };
     if was_full {
         let is_here = is_lease_renewed(client, vault).await.unwrap_or(false);
         return Ok((!is_here).then_some(Twin::Possible(sign)));
@@ -187,11 +186,12 @@ async fn has_no_space(client: &Client) -> Option<bool> {
 pub(super) async fn evidence(
     config: &Config,
     vault: &mut Vault,
+    proof: Proof,
 ) -> Result<Option<String>, ChainError> {
     let log = config.revision_log.unwrap_or_default();
     let every = log.recovery_point;
     let time = |silence| log.heartbeat().saturating_sub(silence).max(every) + every + DELAY;
-    watch(vault, |silence| (silence <= log.overdue()).then(|| time(silence))).await
+    watch(vault, proof, |silence| (silence <= log.overdue()).then(|| time(silence))).await
 }
 
 /// The same for a cluster that is written to all the time, as that of Kubernetes is. It waits only
@@ -203,12 +203,16 @@ pub async fn evidence_of_busy_cluster(
     log: RevisionLogConfig,
     vault: &mut Vault,
 ) -> Result<Option<String>, ChainError> {
-    watch(vault, |silence| (log.recovery_point + DELAY * 2).checked_sub(silence)).await
+    watch(vault, Proof::ClockOrPace, |silence| {
+        (log.recovery_point + DELAY * 2).checked_sub(silence)
+    })
+    .await
 }
 
 /// `time`: for how long, after a silence of this length.
 async fn watch(
     vault: &mut Vault,
+    proof: Proof,
     time: impl Fn(Duration) -> Option<Duration>,
 ) -> Result<Option<String>, ChainError> {
     let Some(epoch) = current_epoch(vault).cloned() else { return Ok(None) };
@@ -220,9 +224,9 @@ async fn watch(
     let last = last.filter(|last| last.position.epoch == epoch.epoch);
     let (mut number, last_ms) =
         last.map_or((0, epoch.begun_ms), |last| (last.position.number, last.message.sealed_ms));
-    let now_ms = SystemClock.now_ms();
-    let silence = Duration::from_millis((now_ms - last_ms).try_into().unwrap_or(0));
-    let Some(watch) = time(silence) else { return Ok(None) };
+    let mut signs = Signs::new(proof, last_ms, SystemClock.now_ms());
+    let silence = silence(vault, (epoch.epoch, number), last_ms).await;
+    let Some(mut watch) = time(silence) else { return Ok(None) };
     tracing::info!(
         seconds = watch.as_secs(),
         "Watching whether another cluster still writes the revision log."
@@ -234,14 +238,18 @@ async fn watch(
         let left = watch.saturating_sub(began.elapsed());
         is_over = left.is_zero();
         match vault.access().read_log(epoch.epoch, number + 1).await {
-            Ok(next) if is_sign_of_life(&next.message, last_ms, now_ms) => {
+            Ok(next) if signs.shows_life(&next.message, began.elapsed()) => {
                 let (revision, time) =
                     (next.position.through_revision, text::time(next.message.complete_ms));
                 return Ok(Some(format!(
                     "the agent on {host} stored revision {revision} at {time}"
                 )));
             }
-            Ok(_) => number += 1,
+            // A spool runs empty, but a living writer goes on.
+            Ok(_) => {
+                watch = began.elapsed() + time(Duration::ZERO).unwrap_or_default();
+                (number, is_over) = (number + 1, false);
+            }
             Err(error) if !error.is_loss() => return Err(error),
             Err(_) => {
                 // An idle writer takes a minute, so the pauses grow.
@@ -258,23 +266,23 @@ async fn watch(
     Ok(None)
 }
 
-/// Whether an object is new, and not late from a spool. `last_ms`: when the last one before the
-/// watch was sealed. If the writer's clock was set back since, nothing shows that it is late.
-fn is_sign_of_life(next: &LogObject, last_ms: i64, watched_ms: i64) -> bool {
-    next.complete_ms > last_ms.max(watched_ms - SKEW_MS) || next.sealed_ms < last_ms - SKEW_MS
+/// The age of the log's last object, which its writer has sealed at `sealed_ms`. The store's clock
+/// must confirm it, since that of either agent may be wrong.
+async fn silence(vault: &Vault, (epoch, number): (u64, u64), sealed_ms: i64) -> Duration {
+    let access = vault.access();
+    let by_store = async {
+        let stored = access.store().head(&access.names().log(epoch, number)).await;
+        let stored_ms = stored.map_or(sealed_ms, |object| object.modified_ms);
+        Some(access.store_time_ms().await?.saturating_sub(stored_ms))
+    };
+    let by_store = tokio::time::timeout(CLOCK_TIMEOUT, by_store).await.ok().flatten();
+    let age_ms = SystemClock.now_ms().saturating_sub(sealed_ms).min(by_store.unwrap_or(i64::MAX));
+    Duration::from_millis(age_ms.try_into().unwrap_or(0))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_clock_that_is_set_back_does_not_hide_a_living_writer() {
-        for (sealed_ms, lives) in [(201_000, true), (105_000, false), (5_000, true)] {
-            let next = LogObject { sealed_ms, complete_ms: sealed_ms, ..LogObject::default() };
-            assert_eq!(is_sign_of_life(&next, 100_000, 200_000), lives);
-        }
-    }
 
     #[test]
     fn only_a_cluster_that_was_never_lost_wins_the_vault_back() {

@@ -79,6 +79,8 @@ pub struct CurrentState {
     pub(crate) has_adopted_care: bool,
     /// The room of this machine's member, as other agents are told.
     pub(crate) room: Option<care::Room>,
+    /// Whether that figure is stored again and again, for a `reclaim` that nobody attends.
+    pub(crate) renews_room: bool,
     /// Whether the daemon has tried to read the findings of others.
     pub(crate) has_looked: bool,
     /// One message for each damaged object that the newest snapshot needs.

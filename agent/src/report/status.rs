@@ -215,6 +215,7 @@ struct Pending {
     /// What an agent that leaves the status to another one has found itself.
     needs: Vec<Finding>,
     room: Option<Room>,
+    renews_room: bool,
     plan: Plan,
     /// Whether the vault holds the history of another cluster.
     is_refused: bool,
@@ -347,6 +348,7 @@ fn pending(shared: &Shared, rounds: &Schedule, mut plan: Plan) -> Option<Pending
         care: current.care.clone().filter(|_| !plan.is_standby),
         needs: needs.cloned().collect(),
         room: current.room.filter(|_| !is_refused),
+        renews_room: current.renews_room,
         plan,
         is_refused,
         is_suspended: false,
@@ -377,7 +379,8 @@ impl Pending {
     fn renewal(&self) -> Option<Duration> {
         let leases = self.observations.iter().flatten().map(|seen| seen.lease_ms.unsigned_abs());
         let leases = leases.map(Duration::from_millis).filter(|lease| *lease > LEASE_MARGIN);
-        leases.min().map(|lease| lease.saturating_sub(LEASE_MARGIN) / 2)
+        let room = self.room.filter(|_| self.renews_room).map(|_| Room::RENEWAL);
+        leases.map(|lease| lease.saturating_sub(LEASE_MARGIN) / 2).chain(room).min()
     }
 
     /// Returns whether it has succeeded.

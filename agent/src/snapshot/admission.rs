@@ -192,12 +192,17 @@ impl Round<'_> {
         let until_ms = self.now_ms.saturating_add(kept_ms);
         vault.hold(number, "etcd may have lost its data", until_ms).await?;
         alarms.push(Alarm::new(AlarmId::SnapshotFinding, &text));
+        self.keep_suspicion(text);
+        Ok(())
+    }
+
+    /// Makes this an alarm of the next round that completes.
+    pub(super) fn keep_suspicion(&self, text: String) {
         let mut current = self.context.shared.lock();
         current.state.unreported_loss = Some(text);
         if let Err(error) = current.save(&self.config.state_directory) {
             tracing::error!(%error, "Cannot write the state file.");
         }
-        Ok(())
     }
 }
 

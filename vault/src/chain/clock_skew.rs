@@ -8,6 +8,22 @@ use crate::proto::{CatalogueEntry, Commit, Seed};
 use holdfast_policies::clocks::{Clocks, STOP_MS, Skew};
 
 impl Access {
+    /// The store's clock: by S3's `Date`, or else by a test object. `None`: neither is allowed.
+    #[doc(hidden)]
+    #[crate::boxed]
+    pub async fn store_time_ms(&self) -> Option<i64> {
+        if let Ok(Some(time_ms)) = self.store().clock_ms().await {
+            return Some(time_ms);
+        }
+        let name = self.names().probe(self.random_object_id());
+        self.store().put_if_absent(&name, bytes::Bytes::new()).await.ok()?;
+        let stored = self.store().head(&name).await;
+        if let Err(error) = self.store().delete(&name).await {
+            tracing::debug!(%error, "cannot delete the test object");
+        }
+        Some(stored.ok()?.modified_ms)
+    }
+
     /// This machine's clock and the store's, by the wrap of a seed that was just stored.
     pub(crate) async fn clocks_by_wrap(&self, seed: &Seed) -> Option<Clocks> {
         let [name, _] = self.wrap_names(seed, seed.wraps.first()?);

@@ -258,9 +258,19 @@ impl AgentRecord {
         let own = self.content.as_ref().ok().filter(|own| !own.has_stopped)?;
         (now_ms < own.overdue_ms || now_ms.abs_diff(own.written_ms) < RECENT_MS).then_some(own)
     }
+
+    /// Whether its agent has just written it, by that agent's clock and by the store's.
+    #[doc(hidden)]
+    pub fn is_recent(&self, now_ms: i64) -> bool {
+        let written_ms = self.content.as_ref().map_or(0, |own| own.written_ms);
+        [written_ms, self.object.modified_ms].iter().all(|ms| now_ms.abs_diff(*ms) < RECENT_MS)
+    }
 }
 
 impl Room {
+    /// How often a figure is stored again for its record to stay recent.
+    pub const RENEWAL: std::time::Duration = std::time::Duration::from_millis(RECENT_MS * 2 / 5);
+
     /// From its parts.
     pub fn new(member: u64, free_bytes: u64) -> Room {
         Room { member, free_bytes }

@@ -10,7 +10,7 @@ use crate::chain::{Names, newest_listed};
 use crate::data::vault::Vault;
 use crate::format::keys::Providers;
 use crate::format::{ClusterId, MAX_COMMIT_BYTES, SystemEntropy};
-use crate::open::init::{VaultError, VaultOptions, begin_chain, check_store_is_safe, make_access};
+use crate::open::init::{VaultError, VaultOptions, begin_chain, in_safe_store, make_access};
 use crate::open::root::read_root;
 use crate::proto::VaultIdentity;
 use crate::store::clock::Clock;
@@ -41,7 +41,10 @@ impl Vault {
                     .to_owned();
             return Err(VaultError::Sealing { detail });
         }
-        check_store_is_safe(&store, &mut *options.entropy).await?;
+        in_safe_store(&store, crate::format::ObjectId::random(&mut *options.entropy), async {
+            Ok(())
+        })
+        .await?;
         let known = named_clusters(&store, &root, &Opener::of(&options)).await?;
         if let Some(name) = options.name.clone() {
             check_name(&name).map_err(|detail| VaultError::Cluster { address, detail })?;

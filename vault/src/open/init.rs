@@ -21,7 +21,7 @@ use crate::open::root::{create_root, matches_sealed_root, read_root};
 use crate::proto::VaultIdentity;
 use crate::store::Store;
 use crate::store::clock::{Clock, SystemClock};
-use crate::store::doctor::probe_collision;
+use crate::store::doctor::while_probing;
 use claim::Claim;
 pub(crate) use claim::create_or_read;
 pub use error::VaultError;
@@ -97,7 +97,17 @@ impl Vault {
             clusters::check_name(&name)
                 .map_err(|detail| VaultError::Cluster { address: address.clone(), detail })?;
         }
-        check_store_is_safe(&store, &mut *options.entropy).await?;
+        let probe = ObjectId::random(&mut *options.entropy);
+        in_safe_store(&store, probe, Vault::create(store.clone(), options, name)).await
+    }
+
+    #[crate::boxed]
+    async fn create(
+        store: Store,
+        mut options: VaultOptions,
+        name: String,
+    ) -> Result<Vault, VaultError> {
+        let (address, unsealed) = (store.address().to_owned(), options.providers.unsealed());
         // Before the root is created: chains whose root was lost could not be opened with a new
         // one.
         match read_root(&store).await {
@@ -176,17 +186,15 @@ impl Vault {
     }
 }
 
-/// Tests whether the store refuses to create an existing name. The test object lies outside of the
+/// Does `work` if the store refuses to create an existing name. The test object lies outside of the
 /// clusters' folders, since there may be no cluster yet.
-pub(crate) async fn check_store_is_safe(
+pub(crate) async fn in_safe_store<T>(
     store: &Store,
-    entropy: &mut dyn Entropy,
-) -> Result<(), VaultError> {
-    let probe = ObjectId::random(entropy);
-    if !probe_collision(store, &format!("probe/{probe}")).await? {
-        return Err(ChainError::UnsafeStore { address: store.address().to_owned() }.into());
-    }
-    Ok(())
+    probe: ObjectId,
+    work: impl Future<Output = Result<T, VaultError>>,
+) -> Result<T, VaultError> {
+    let unsafe_store = || ChainError::UnsafeStore { address: store.address().to_owned() };
+    while_probing(store, &format!("probe/{probe}"), work).await?.ok_or_else(unsafe_store)?
 }
 
 pub(crate) fn make_access(

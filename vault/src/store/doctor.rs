@@ -123,29 +123,55 @@ pub async fn examine_for(
     }
 }
 
+/// How many names the test of the store tries.
+const PROBE_NAMES: u32 = 4;
+
 /// Tests whether the store refuses to create an existing name: creates an object, creates it again
 /// with other bytes, and reads it back. The object is deleted afterwards if the store allows it.
 /// Every process runs this before its first write.
 pub async fn probe_collision(store: &Store, name: &str) -> Result<bool, StoreError> {
+    Ok(while_probing(store, name, async {}).await?.is_some())
+}
+
+/// Does `work` if the store passes that test, and deletes the object only afterwards.
+///
+/// A gateway to a file system removes a folder with its last object. A create in that folder then
+/// fails, and Versity's may refuse its name for good. So a failed first create is repeated under
+/// another name, and the object keeps its folders for the creates of `work`.
+pub(crate) async fn while_probing<T>(
+    store: &Store,
+    first_name: &str,
+    work: impl Future<Output = T>,
+) -> Result<Option<T>, StoreError> {
     let (first, second) = (Bytes::from_static(b"first"), Bytes::from_static(b"second"));
-    // `AlreadyExists` for a new random name means that the response to this create was lost. The
-    // bytes that are read back decide.
-    match store.put_if_absent(name, first.clone()).await {
-        Ok(()) | Err(StoreError::AlreadyExists { .. }) => {}
-        Err(error) => return Err(error),
+    let delete = async |name: &str| {
+        if let Err(error) = store.delete(name).await {
+            tracing::debug!(%error, "cannot delete the test object");
+        }
+    };
+    let mut name = first_name.to_owned();
+    for attempt in 1.. {
+        match store.put_if_absent(&name, first.clone()).await {
+            Ok(()) => break,
+            // The response to this create may be lost. The bytes that are read back decide.
+            Err(StoreError::AlreadyExists { .. }) if attempt == PROBE_NAMES => break,
+            Err(StoreError::AlreadyExists { .. }) => delete(&name).await,
+            Err(error) if error.is_temporary() && attempt == 1 => {}
+            Err(error) => return Err(error),
+        }
+        name = format!("{first_name}-{attempt}");
     }
-    let answer = store.put_if_absent(name, second).await;
-    let found = store.get(name, 64).await?;
-    let refused = matches!(answer, Err(StoreError::AlreadyExists { .. }));
-    let unknown = matches!(&answer, Err(error) if error.is_temporary());
-    if let Err(error) = store.delete(name).await {
-        tracing::debug!(%error, "cannot delete the test object");
-    }
-    match answer {
-        Err(error) if unknown && found == first => Err(error),
-        Err(error) if !refused && !unknown => Err(error),
-        _ => Ok(refused && found == first),
-    }
+    let answer = store.put_if_absent(&name, second).await;
+    let is_kept = store.get(&name, 64).await? == first;
+    let result = match answer {
+        Err(StoreError::AlreadyExists { .. }) if is_kept => Ok(Some(work.await)),
+        Err(error) if !error.is_already_exists() && (is_kept || !error.is_temporary()) => {
+            Err(error)
+        }
+        _ => Ok(None),
+    };
+    delete(&name).await;
+    result
 }
 
 struct Doctor<'a> {

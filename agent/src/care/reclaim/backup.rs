@@ -84,8 +84,8 @@ impl<'a> Backup<'a> {
         (self.config.revision_log.unwrap_or_default().recovery_point * 2).min(LONGEST_LOG_DELAY)
     }
 
-    /// Takes it. The vault must then have this cluster's history up
-    /// to `revision`, and its log should have it up to `compaction`.
+    /// Takes it. The vault must then have this cluster's history up to `revision`, and its log
+    /// should have it up to `compaction`.
     pub(super) async fn take(
         mut self,
         client: &Client,

@@ -117,7 +117,7 @@ impl Plan {
             let [file, expected] = [member.file_bytes(), plan.expected(member)].map(bytes);
             let line = format!("Defragment {member}, from {file} to about {expected}.");
             plan.members.push((member.listed.id, line));
-            unmeasured.extend(member.room.is_none().then_some(member));
+            unmeasured.extend((!member.is_room_recent).then_some(member));
             if let Some(status) = member.status.iter().find(|status| is_unsafe(&status.version)) {
                 let version = status.version.escape_debug();
                 plan.risks.push(format!(
@@ -134,8 +134,8 @@ impl Plan {
             let is_risk = unmeasured.iter().any(|member| member.blocks());
             let list = if is_risk { &mut plan.risks } else { &mut plan.doubts };
             list.push(format!(
-                "the free disk space of {} is not known; check with `df` that there is {}, or set \
-                 care.dataDir on each node",
+                "the free disk space of {} is not known; check with `df` that there is {}. It is \
+                 known where an agent runs with care.dataDir, and care.reclaim or care.onNoSpace",
                 cluster.names(unmeasured.iter().map(|member| member.listed.id)),
                 bytes(needed_room(largest))
             ));
@@ -230,7 +230,7 @@ mod tests {
         let sizes = [(90, 1), (400, 230), (400, 210), (760, 700), (760, 680)];
         assert_eq!(sizes.map(|size| plan(size).members.len()), [0, 0, 3, 0, 3]);
         let mut cluster = Cluster::example(400, 100);
-        cluster.members[2].room = None;
+        cluster.members[2].is_room_recent = false;
         assert!(Plan::new(&cluster, None).unwrap().risks[0].contains("care.dataDir"));
         cluster.members[2].room = Some(240 << 20);
         assert!(Plan::new(&cluster, None).unwrap_err().contains("m3"));

@@ -1,13 +1,15 @@
 //! From NOSPACE back to accepted writes.
 
-use super::super::logged::{ACTIVE, active, delete, put, reconfigure, write};
+use super::super::logged::{
+    ACTIVE, StoreClock, active, delete, put, reconfigure, shift_clock, write,
+};
 use super::super::recorded::configured;
 use super::{Agent, Etcd, QUOTA_BYTES, Rig, delay, hears};
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{BUNDLED, Options};
 use holdfast_tests::objects::Random;
 use holdfast_tests::site::Site;
-use holdfast_tests::workload::until;
+use holdfast_tests::workload::{eventually, until};
 use jiff::Timestamp;
 use std::process::Stdio;
 
@@ -174,6 +176,40 @@ async fn a_full_twin_is_refused_once_either_cluster_has_written_and_stays_so() {
         );
     };
     tokio::join!(check(false), check(true));
+}
+
+#[tokio::test]
+async fn a_clock_that_is_ahead_hides_no_writer_from_a_full_twin() {
+    let check = async |seconds| {
+        let (rig, mut site, _copy) = full_twins().await;
+        let mut own = active(&rig.site).await;
+        own.stored(rig.revision().await).await;
+        shift_clock(&mut site, seconds, StoreClock::Right);
+        let mut other = Agent::start(&site, &[]);
+        let has_decided = |log: &str| log.contains(WATCHES) || log.contains("role=Active");
+        other.wait("a decision", |other| has_decided(&other.log())).await;
+        assert_eq!(other.metric(ACTIVE), Some(0.0));
+    };
+    // The second is beyond the time after which a log is overdue.
+    tokio::join!(check(30), check(400));
+}
+
+#[tokio::test]
+async fn the_disk_figure_of_a_killed_agent_stops_counting() {
+    let rig = Rig::start(BUNDLED, 1, "care: {dataDir: disk}\n").await;
+    let mut site = rig.site.neighbour();
+    std::fs::create_dir(rig.site.path("disk")).unwrap();
+    rig.fill(1, 80).await;
+    let agent = active(&rig.site).await;
+    let is_known = async |site: &Site| {
+        let plan = configured(site, "reclaim --dry-run").await;
+        assert!(plan.out.contains("Defragment"), "{}{}", plan.out, plan.err);
+        !plan.out.contains("the free disk space of")
+    };
+    eventually(async || is_known(&site).await.then_some(()).ok_or("no figure")).await;
+    drop(agent);
+    shift_clock(&mut site, 360, StoreClock::Right);
+    assert!(!is_known(&site).await);
 }
 
 #[tokio::test]

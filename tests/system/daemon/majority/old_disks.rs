@@ -1,7 +1,7 @@
 //! Members return on old disks. Two of three are a quorum, but must replace nothing in the vault
 //! without a take-over.
 
-use super::super::logged::{active, delete, put, write};
+use super::super::logged::{StoreClock, active, delete, put, shift_clock, write};
 use super::super::recorded::configured;
 use super::{Rig, seeds};
 use crate::changes::copy_folder;
@@ -9,8 +9,7 @@ use holdfast_peers::each_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{Etcd, free_ports};
 use holdfast_tests::objects::Random;
-use holdfast_tests::site::{Login, Site};
-use holdfast_tests::workload::eventually;
+use holdfast_tests::site::{CommandOutput, Login, Site};
 
 const COMPARES: &str = "Comparing etcd's old keys";
 
@@ -132,40 +131,59 @@ async fn a_compaction_hides_no_old_disks_from_an_agent_that_reaches_one_member()
     run(Lost::Overwrite, &[OnlyInLog, CompactedFirst, OwnMemberOnly, Daemon]).await;
 }
 
+async fn compact_and_back_up(etcd: &Etcd, site: &Site, writes: usize) -> CommandOutput {
+    let client = etcd.client();
+    for _ in 0..writes {
+        write(&client, [put("/temporary", "value", 0)]).await;
+        let revision = write(&client, [delete("/temporary")]).await;
+        contents::compact(&client, revision - 1).await.unwrap();
+    }
+    configured(site, "backup").await
+}
+
+/// A single member returns on an old disk, which repeats the term and creates no key. By the
+/// agent's clock, it has started before the last snapshot.
+async fn rolled_back(version: &str) -> (Etcd, Site) {
+    let (mut etcd, mut site) = (Etcd::start(version).await, Site::on_disk());
+    shift_clock(&mut site, 40, StoreClock::Right);
+    site.add_variable("HOLDFAST_LOG", "info");
+    site.configure_agent(&etcd, Login::default());
+    site.init().await;
+    write(&etcd.client(), [put("/kept", "value", 0), put("/changed", "old", 0)]).await;
+    etcd.stop().await;
+    copy_folder(etcd.data_dir(), &site.path("disk"));
+    etcd.boot().await;
+    site.back_up().await;
+    write(&etcd.client(), [put("/changed", "precious", 0)]).await;
+    // While the same process runs, the vault is read only once.
+    for compares in [true, false] {
+        let output = compact_and_back_up(&etcd, &site, 2).await;
+        assert!(output.succeeded && !output.out.contains("ALARM"), "{}", output.out);
+        assert_eq!(output.err.contains(COMPARES), compares);
+    }
+    etcd.stop().await;
+    std::fs::remove_dir_all(etcd.data_dir()).unwrap();
+    copy_folder(&site.path("disk"), etcd.data_dir());
+    etcd.boot().await;
+    (etcd, site)
+}
+
 #[tokio::test]
-async fn an_old_disk_that_repeats_the_term_and_creates_no_key_is_noticed_after_a_compaction() {
+async fn neither_a_compaction_nor_a_clock_hides_an_old_disk() {
     for version in each_etcd(&["3.6"]) {
-        let (mut etcd, mut site) = (Etcd::start(version).await, Site::on_disk());
-        site.configure_agent(&etcd, Login::default());
-        site.init().await;
-        write(&etcd.client(), [put("/kept", "value", 0), put("/changed", "old", 0)]).await;
-        etcd.stop().await;
-        copy_folder(etcd.data_dir(), &site.path("disk"));
-        etcd.boot().await;
-        write(&etcd.client(), [put("/changed", "precious", 0)]).await;
-        site.back_up().await;
-        etcd.stop().await;
-        std::fs::remove_dir_all(etcd.data_dir()).unwrap();
-        copy_folder(&site.path("disk"), etcd.data_dir());
-        etcd.boot().await;
-        site.set_environment(&[("HOLDFAST_LOG", "info".to_owned())]);
-        let compact_and_back_up = async || {
-            let client = etcd.client();
-            for _ in 0..3 {
-                write(&client, [put("/temporary", "value", 0)]).await;
-                let revision = write(&client, [delete("/temporary")]).await;
-                contents::compact(&client, revision - 1).await.unwrap();
-            }
-            configured(&site, "backup").await
-        };
-        let output = compact_and_back_up().await;
-        assert!(output.out.contains("history differs") && output.err.contains(COMPARES));
-        // Once a snapshot is clearly younger than the process, the vault is not read any more.
-        eventually(async || {
-            let output = compact_and_back_up().await;
-            assert!(output.succeeded && !output.out.contains("ALARM"), "{}", output.out);
-            (!output.err.contains(COMPARES)).then_some(()).ok_or(output.err)
-        })
-        .await;
+        let (etcd, site) = rolled_back(version).await;
+        let output = compact_and_back_up(&etcd, &site, 8).await;
+        assert!(output.out.contains("history differs"), "{}", output.out);
+    }
+}
+
+#[tokio::test]
+async fn a_backup_says_that_a_damaged_vault_may_hide_an_old_disk() {
+    let (etcd, site) = rolled_back(holdfast_peers::any_etcd()).await;
+    let cluster = std::fs::read_dir(site.path("vault/c")).unwrap().next().unwrap().unwrap();
+    std::fs::remove_dir_all(cluster.path().join("seg")).unwrap();
+    let output = compact_and_back_up(&etcd, &site, 8).await;
+    for printed in [output.out + &output.err, configured(&site, "status").await.out] {
+        assert!(printed.contains("not known whether etcd has lost writes"), "{printed}");
     }
 }
