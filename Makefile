@@ -101,6 +101,7 @@ kills:
 check-kube:
 	tests/peers/build.sh etcd-3.6 kube-apiserver kube-controller-manager kubectl helm
 	tests/run.sh kube
+	tests/installing.sh upgrades
 
 races:
 	HOLDFAST_RACES=100000 $(CARGO) test --release --locked -p holdfast-vault --test suite -- --nocapture races::

@@ -54,7 +54,7 @@ stage_monitoring() { tests/monitoring.sh; }
 stage_packages() { tests/installing.sh package image chart; }
 stage_runbooks() { tests/runbooks.py; }
 stage_recovery() { tests/recovery.py --turn "$((seed / ${#slow[@]}))"; }
-stage_kube() { tests/run.sh kube; }
+stage_kube() { tests/run.sh kube && tests/installing.sh upgrades; }
 stage_install() { tests/installing.sh cargo; }
 
 suite() { tests/conformance/run.py --ours "$HOLDFAST_BIN" --ours-only --seed "$seed" --suites "$@"; }

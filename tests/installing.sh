@@ -7,9 +7,10 @@
 #   HOLDFAST_PEERS   where helm is; default ${XDG_CACHE_HOME:-~/.cache}/holdfast/peers
 #
 #   tests/installing.sh [package] [image] [chart] [cargo]    all of them without a name
+#   tests/installing.sh upgrades                             the chart holdfast-etcd on a real API server
 #
 # The package and the image need root, namespaces, and debootstrap or buildah (`make packages` installs them). The clean
-# Debian is made once and kept beside helm.
+# Debian is made once and kept beside helm. The upgrades need root, namespaces, and the peers of `make check-kube`.
 # shellcheck disable=SC2016  # $0 is that of the inner shells
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -122,6 +123,12 @@ chart() {
   HELM=$helm HOLDFAST_BIN=$binary python3 -B tests/installing/etcd_chart.py
 }
 
+upgrades() {
+  say "upgrading the chart holdfast-etcd on a real API server"
+  HOLDFAST_PEERS=$peers unshare --net --pid --fork --kill-child --mount-proc \
+    sh -c 'ip link set lo up && exec python3 -B tests/installing/etcd_upgrades.py'
+}
+
 # With the profile of the tests, whose dependencies are built already. Cargo replaces target/debug/holdfast, so no other
 # test may run meanwhile.
 with_cargo() {
@@ -146,6 +153,7 @@ for part in "$@"; do
     package) if can package debootstrap; then package; else skipped=yes; fi ;;
     image) if can image buildah; then image; else skipped=yes; fi ;;
     chart) chart ;;
+    upgrades) if can upgrades ip; then upgrades; else skipped=yes; fi ;;
     cargo) with_cargo ;;
     *) say "no such part: $part"; exit 2 ;;
   esac

@@ -1,6 +1,6 @@
 """Renders the chart holdfast-etcd with many values; run by ../installing.sh.
 
-No cluster is involved. ../recovery/appliance.py tests what the chart looks up in one.
+No cluster is involved. etcd_upgrades.py and ../recovery/appliance.py test what needs one.
 """
 
 import base64
@@ -59,7 +59,7 @@ class EtcdChart(unittest.TestCase):
         cls.default = Release(tls={"extraNames": ["etcd.example.com"]})
         cls.work = Path(tempfile.mkdtemp())
         cls.addClassCleanup(shutil.rmtree, cls.work)
-        for role in *GIVEN, "client":
+        for role in *GIVEN, "client", "json-client":
             (cls.work / role).mkdir()
             for name, data in cls.default.objects[f"Secret-{role}"]["data"].items():
                 (cls.work / role / name).write_bytes(base64.b64decode(data))
@@ -122,9 +122,15 @@ class EtcdChart(unittest.TestCase):
 
     def test_clients_do_not_pass_as_peers(self) -> None:
         self.assertEqual(self.default.flags["peer-trusted-ca-file"], "/etc/tls/peer/ca.crt")
-        for role in "client", "root":
+        for role in "client", "json-client", "root":
             self.assertTrue(self.is_valid(role, "server", "-purpose", "sslclient"))
             self.assertFalse(self.is_valid(role, "peer"))
+
+    def test_only_the_certificate_for_the_json_api_has_no_common_name(self) -> None:
+        for role, subject in ("client", "CN=client"), ("json-client", ""):
+            command = ["openssl", "x509", "-noout", "-subject", "-in", f"{role}/tls.crt"]
+            said = subprocess.check_output(command, cwd=self.work, text=True)
+            self.assertEqual("".join(said.split()), f"subject={subject}")
 
     def test_given_certificates_replace_those_of_the_chart(self) -> None:
         release = Release()
@@ -184,6 +190,38 @@ class EtcdChart(unittest.TestCase):
             self.assertEqual("/restore" in release.mounts, given is file)
             self.assert_agent_takes(release)
 
+    def test_cluster_grows_after_a_restore_from_a_claim(self) -> None:
+        release = Release(restoreFrom={"claim": "old", "file": "snapshot.db"}, replicas=3)
+        self.assertNotIn("/restore", release.mounts)
+
+    def test_rendered_chart_leaves_restarts_to_its_rollout(self) -> None:
+        self.assertEqual(self.default.members["updateStrategy"]["type"], "OnDelete")
+        self.assertIn("Deployment-rollout", self.default.objects)
+        single = Release(replicas=1)
+        self.assertEqual(single.members["updateStrategy"]["type"], "RollingUpdate")
+        self.assertNotIn("Deployment-rollout", single.objects)
+
+    def test_server_comes_from_the_image_of_the_operator(self) -> None:
+        self.assertNotIn("initContainers", self.default.pod)
+        release = Release(server={"image": "etcd:v3.6.14", "path": "/bin/etcd"})
+        ours, theirs = release.pod["initContainers"]
+        self.assertEqual(ours["image"], release.container["image"])
+        self.assertEqual(theirs["image"], "etcd:v3.6.14")
+        self.assertIn(2382, [one["containerPort"] for one in release.container["ports"]])
+
+        pod = self.work / "pod"
+        (pod / "bin").mkdir(parents=True)
+        (pod / "bin/etcd").write_text("#!/bin/sh\necho upstream\n")
+        for container in ours, theirs:
+            for mount in container["volumeMounts"]:
+                Path(f"{pod}{mount['mountPath']}").mkdir(exist_ok=True)
+            words = container.get("command", []) + container["args"]
+            words = [f"{pod}{word}" if word.startswith("/") else word for word in words]
+            subprocess.run([HOLDFAST] * (container is ours) + words, check=True)
+        server = Path(release.config()["run"]["serverBinary"])
+        self.assertEqual(release.mounts[str(server.parent)]["name"], mount["name"])
+        self.assertEqual(subprocess.check_output([f"{pod}{server}"]), b"upstream\n")
+
     def test_changed_configuration_reaches_the_agent_and_restarts_the_members(self) -> None:
         run = {"recovery": "ask", "maxAge": "1h", "installation": "moved"}
         release = Release(config={"run": run, "drill": None, "etcd": {"dialTimeout": "9s"}})
@@ -223,7 +261,10 @@ class EtcdChart(unittest.TestCase):
             "remove config.listen": {"config": {"listen": ":1"}},
             "remove flags.data-dir": {"flags": {"data-dir": "/tmp"}},
             "set tls.secrets.peer": {"tls": {"secrets": {"server": "mine"}}},
-            "needs replicas=1": {"restoreFrom": {"claim": "old", "file": "snapshot.db"}},
+            "set server.image or": {
+                "server": {"image": "etcd"},
+                "config": {"run": {"serverBinary": "/etcd"}},
+            },
             "not both": {"restoreFrom": {"url": "/vault", "file": "snapshot.db"}},
             "restoreFrom": {"restoreFrom": {"claim": "old"}},
         }

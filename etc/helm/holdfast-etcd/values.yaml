@@ -45,8 +45,8 @@ createVault: true
 #   restoreFrom: {url: s3://backups/prod, encryptionConfig: prod.yaml, clusterId: prod}
 # From a file of `etcdctl snapshot save` on a PersistentVolumeClaim:
 #   restoreFrom: {claim: old-backups, file: snapshot.db}
-# Install that with one replica, and raise `replicas` once the member serves; the claim is then free
-# again. Without `claim`, `file` is a path in one of `extraVolumeMounts`.
+# Install that with one replica, and raise `replicas` once the member serves; only a single member
+# mounts the claim. Without `claim`, `file` is a path in one of `extraVolumeMounts`.
 restoreFrom: {}
 
 tls:
@@ -66,16 +66,30 @@ tls:
 
 # Creates the user root with `root-password` from `keysSecret`, and switches authentication on.
 # A certificate's common name then is its user; that of NAME-client is `client`.
+# The JSON API refuses common names, so its clients mount NAME-json-client and give a password.
 # To switch it off again, upgrade with `false` and then run `holdfast ctl auth disable`.
 auth:
   enabled: false
+
+# Upstream's etcd 3.5, 3.6 or 3.7 instead of the bundled server. Switching is a rolling upgrade.
+# The members then also need each other's port 2382. `image.pullPolicy` and `pullSecrets` apply.
+server:
+  image: ""                       # such as gcr.io/etcd-development/etcd:v3.6.14
+  path: /usr/local/bin/etcd       # the program in that image; it must be linked statically
+
+# Kubernetes restarts a member even if another is down. `helm upgrade` refuses to begin then. With
+# `guarded`, the pod NAME-rollout restarts the members instead, each only while all are ready.
+rollout:
+  guarded: false                  # always on with `helm template` and Argo CD
+  image: registry.k8s.io/kubectl:v1.34.3      # any image that has kubectl in its PATH
 
 # Further flags of etcd, without the dashes. As in etcd, nothing compacts the history by default:
 #   flags: {auto-compaction-retention: 1h, quota-backend-bytes: 4294967296}
 flags: {}
 
 # Each member's volume. It holds the database, a copy for backups and one for drills, and data that
-# a recovery has moved aside. The claims stay after `helm uninstall`.
+# a recovery has moved aside. The claims stay after `helm uninstall`. To raise `size`, follow
+# docs/guide/appliance-chart.md.
 storage:
   size: 16Gi
   className: ""                   # the cluster's default

@@ -71,6 +71,9 @@ passwordFile: root-password
 {{- if .Values.auth.enabled }}
 {{- $_ := set $run "rootPasswordFile" "root-password" }}
 {{- end }}
+{{- if (.Values.server).image }}
+{{- $_ := set $run "serverBinary" "/holdfast-server/etcd" }}
+{{- end }}
 {{- with .Values.restoreFrom }}
 {{- $onClaim := dict "file" (print "/restore/" .file | clean) }}
 {{- $_ := set $run "restoreFrom" (ternary $onClaim . (hasKey . "claim")) }}
@@ -152,6 +155,13 @@ tolerations:
 {{/* The same for their containers. */}}
 {{- define "holdfast-etcd.container" -}}
 image: "{{ required `set image.repository: no registry has this image, so push it to one of yours, as docs/guide/install.md shows` .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+{{ include "holdfast-etcd.confined" . }}
+resources:
+  {{- toYaml .Values.resources | nindent 2 }}
+{{- end }}
+
+{{/* What containers of every image have in common. */}}
+{{- define "holdfast-etcd.confined" -}}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext:
@@ -159,6 +169,27 @@ securityContext:
   readOnlyRootFilesystem: true
   capabilities:
     drop: [ALL]
-resources:
-  {{- toYaml .Values.resources | nindent 2 }}
+{{- end }}
+
+{{- define "holdfast-etcd.hasStatePort" -}}
+{{ if or (.Values.server).image (.Values.config.run).serverBinary }}true{{ end }}
+{{- end }}
+
+{{/* Empty under `helm template` and Argo CD. A cluster answers with a list, even an empty one. */}}
+{{- define "holdfast-etcd.seesCluster" -}}
+{{ if lookup "v1" "Service" .Release.Namespace "" }}true{{ end }}
+{{- end }}
+
+{{/* Not empty if the pod of rollout.yaml restarts the members, instead of Kubernetes. */}}
+{{- define "holdfast-etcd.guarded" -}}
+{{- $wanted := or (.Values.rollout).guarded (not (include "holdfast-etcd.seesCluster" .)) -}}
+{{ if and $wanted (gt (int .Values.replicas) 1) }}true{{ end }}
+{{- end }}
+
+{{/* A quantity in bytes. The API server rewrites 1.5Gi as 1536Mi, so texts cannot be compared. */}}
+{{- define "holdfast-etcd.bytes" -}}
+{{- $number := regexFind "^[0-9.]+" . }}
+{{- $units := dict "" 1 "m" 0.001 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15
+  "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "Pi" 1125899906842624 -}}
+{{ mulf $number (get $units (trimPrefix $number .)) | ceil | int64 }}
 {{- end }}

@@ -35,7 +35,8 @@ data:
 {{- $servers := concat (.Values.tls.extraNames | default list) (list "localhost" $name $service
   (print $service ".svc") (print $service ".svc." .Values.clusterDomain)
   $members (trimSuffix (print "." .Values.clusterDomain) $members)) }}
-{{- $roles := dict "server" $servers "peer" (list $members) "root" list "client" list }}
+{{- $roles := dict "server" $servers "peer" (list $members) "root" list "client" list
+  "json-client" (list "json-client.invalid") }}
 {{- range $role, $names := $roles }}
 {{- $old := lookup "v1" "Secret" $namespace (print $name "-" $role) }}
 {{- if and $old (not $stored) }}
@@ -46,7 +47,12 @@ data:
 {{- if or (not $old) (ne (dig "metadata" "annotations" "holdfast/names" "" $old) (toJson $names)) }}
 {{- $ca := get $authorities (ternary "peers" "clients" (eq $role "peer")) }}
 {{- $addresses := ternary (list "127.0.0.1") list (eq $role "server") }}
-{{- $new := genSignedCert $role $addresses $names 3650 $ca }}
+{{- /*
+With authentication, the JSON API refuses a common name. A certificate without a subject needs
+another name, so this one has a DNS name that no host can have.
+*/}}
+{{- $commonName := ternary "" $role (eq $role "json-client") }}
+{{- $new := genSignedCert $commonName $addresses $names 3650 $ca }}
 {{- $data = dict "tls.crt" (b64enc $new.Cert) "tls.key" (b64enc $new.Key)
   "ca.crt" (b64enc $ca.Cert) }}
 {{- end }}

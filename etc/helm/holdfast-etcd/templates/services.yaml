@@ -30,3 +30,5 @@ spec:
   ports:
     - {name: client, port: 2379}
     - {name: peer, port: 2380}
+    # Only members with upstream's server listen here. During a switch, some still or already do.
+    - {name: state, port: 2382}
