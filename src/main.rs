@@ -28,6 +28,9 @@ fn main() -> ExitCode {
     if let Some(code) = holdfast_restore::drill::run_probe_if_requested() {
         return code;
     }
+    if let Some(code) = cli::copy_program::run_if_requested() {
+        return code;
+    }
     let arguments = cli::help::parse();
     match cli::dispatch(arguments) {
         Ok(code) => code,

@@ -7,6 +7,7 @@
 //! - The file holds no secrets: passwords and keys are read from files of their own.
 //! - `fields.rs` lists every field, for the messages and for the manual.
 
+mod added;
 mod care;
 mod check;
 mod compat;
@@ -30,13 +31,15 @@ mod timings;
 mod values;
 
 #[doc(hidden)]
+use added::Added;
 pub use care::{CareConfig, RUN_DATA_DIR};
 pub use control_plane::ControlPlaneConfig;
 pub use hooks::{Command, Format, HooksConfig, Receiver};
 pub use object_lock::ObjectLockConfig;
 pub use reference::reference;
 pub use revision_log::RevisionLogConfig;
-pub use run::{Recovery, RestoreFrom, RunConfig};
+pub(crate) use run::is_start_unchecked;
+pub use run::{RUN_RECORD_FILE, Recovery, RestoreFrom, RunConfig};
 pub use sections::{
     DrillConfig, EtcdConfig, LogConfig, LogFormat, PruneConfig, ScheduleConfig, Sealing,
     SpoolConfig, VaultConfig,
@@ -54,7 +57,7 @@ use holdfast_vault::access::Inherited;
 use holdfast_vault::log::LONGEST_UNPACKED_WINDOW;
 use holdfast_vault::prune::AgentPolicy;
 use sections::defaults;
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 use std::fs::File;
 use std::io::{self, Read};
 use std::net::SocketAddr;
@@ -183,24 +186,36 @@ impl Config {
     /// # Errors
     /// See [`ConfigError`].
     pub fn load(path: &Path) -> Result<Config, ConfigError> {
-        Ok(Config::load_with_care(path)?.0)
+        Ok(Config::load_with_added(path)?.0)
     }
 
-    fn load_with_care(path: &Path) -> Result<(Config, Option<CareConfig>), ConfigError> {
+    fn load_with_added(path: &Path) -> Result<(Config, Added), ConfigError> {
         let read = |error| ConfigError::Read { path: path.to_owned(), error };
         let mut bytes = Vec::new();
         let file = File::open(path).map_err(read)?;
         file.take(LONGEST_BYTES + 1).read_to_end(&mut bytes).map_err(read)?;
-        let (config, care) = Config::parse_with_care(&bytes, path)?;
-        if care.is_some() && !path.is_file() {
-            let reason = "this section needs a regular file, not a pipe".to_owned();
-            return Err(ConfigError::Contradiction {
-                path: path.to_owned(),
-                field: "care",
-                reason,
-            });
+        let (config, added) = Config::parse_with_added(&bytes, path)?;
+        if let Some(field) = added.any().filter(|_| !path.is_file()) {
+            let reason = "this needs a regular file, not a pipe".to_owned();
+            return Err(ConfigError::Contradiction { path: path.to_owned(), field, reason });
         }
-        Ok((config, care))
+        Ok((config, added))
+    }
+
+    /// Reads the file again for the fields that this type lacks.
+    fn added(&self) -> Result<Added, ConfigError> {
+        let path = &self.path;
+        Ok(if path.is_file() { Config::load_with_added(path)?.1 } else { Added::default() })
+    }
+
+    /// `run.serverBinary`.
+    ///
+    /// # Errors
+    /// The file has changed since it was loaded, and is wrong.
+    #[doc(hidden)]
+    pub fn server_binary(&self) -> Result<Option<PathBuf>, ConfigError> {
+        let folder = self.path.parent().unwrap_or(Path::new(""));
+        Ok(self.added()?.server_binary.map(|path| folder.join(path)))
     }
 
     /// Reads the content of the file `path`.
@@ -208,13 +223,10 @@ impl Config {
     /// # Errors
     /// See [`ConfigError`].
     pub fn parse(content: impl AsRef<[u8]>, path: &Path) -> Result<Config, ConfigError> {
-        Ok(Config::parse_with_care(content.as_ref(), path)?.0)
+        Ok(Config::parse_with_added(content.as_ref(), path)?.0)
     }
 
-    fn parse_with_care(
-        content: &[u8],
-        path: &Path,
-    ) -> Result<(Config, Option<CareConfig>), ConfigError> {
+    fn parse_with_added(content: &[u8], path: &Path) -> Result<(Config, Added), ConfigError> {
         let document = read_document(content).and_then(Document::alone);
         let document = document.map_err(|error| ConfigError::Syntax {
             path: path.to_owned(),
@@ -222,9 +234,7 @@ impl Config {
             column: error.column().unwrap_or_default(),
             reason: error.to_string(),
         })?;
-        let (mut config, care) = document
-            .deserializer()
-            .deserialize_map(care::WithCare)
+        let (mut config, added) = Added::read(document.deserializer())
             .map_err(|error| wrong_field(&document, path, &error))?;
         config.check().map_err(|(field, reason)| {
             let path = path.to_owned();
@@ -238,7 +248,7 @@ impl Config {
         config.inherits_window = lacks("revisionLog", "window");
         path.clone_into(&mut config.path);
         config.resolve(path.parent().unwrap_or_else(|| Path::new("")));
-        Ok((config, care))
+        Ok((config, added))
     }
 
     /// Whether it comes from a file. One that is made of flags is for a single backup, and leaves

@@ -7,6 +7,8 @@ pub mod failures;
 pub mod hash;
 pub(crate) mod leases;
 pub mod member;
+#[doc(hidden)]
+pub mod member_data;
 pub mod progress;
 pub(crate) mod scrape;
 pub mod stream;

@@ -26,7 +26,7 @@ mod watch;
 pub use link::LogLink;
 pub(crate) use link::{Incident, Role, Sealed};
 
-use crate::config::{RevisionLogConfig, machine};
+use crate::config::{RUN_DATA_DIR, RevisionLogConfig, machine};
 use crate::context::Context;
 use crate::etcd::survey::ConnectError;
 use crate::report::outage::Outage;
@@ -182,6 +182,7 @@ async fn open(context: &Context, config: RevisionLogConfig) -> (Vault, LogSpool)
                     spool_folder(&context.config.state_directory, vault.access().cluster());
                 let spool = LogSpool::open(&folder, config.spool_limit.bytes());
                 let spool = spool.map_err(|error| format!("{}: {error}", folder.display()))?;
+                let spool = spool.beside(std::env::var_os(RUN_DATA_DIR).as_ref().map(Path::new));
                 spool.drop_foreign(vault.head().log_epochs(), &machine::host());
                 Ok((vault, spool))
             });

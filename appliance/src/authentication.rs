@@ -1,6 +1,6 @@
-//! Switches authentication on for `run.rootPasswordFile`. Each call can be repeated, also by
-//! several members at once.
+//! Switches authentication on for `run.rootPasswordFile`.
 
+use crate::settings::Settings;
 use anyhow::{Context, ensure};
 use holdfast_agent::config::EtcdConfig;
 use holdfast_agent::etcd::survey::connect;
@@ -8,14 +8,32 @@ use holdfast_api::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserChangePasswordRequest,
     AuthUserGrantRoleRequest,
 };
+use holdfast_core::auth::password::SALT_LEN;
+use holdfast_restore::recover::stopped::enable_authentication;
 use std::path::Path;
 use zeroize::Zeroizing;
 
+fn read_password(file: &Path) -> anyhow::Result<Zeroizing<String>> {
+    let text = std::fs::read_to_string(file).map(Zeroizing::new);
+    let text = text.with_context(|| format!("cannot read {}", file.display()))?;
+    let password = text.trim_end_matches(['\r', '\n']);
+    ensure!(!password.is_empty(), "{} is empty", file.display());
+    Ok(Zeroizing::new(password.to_owned()))
+}
+
+/// For the first member of a new cluster, which then takes no anonymous request.
+pub(crate) fn enable_in_files(settings: &Settings, dir: &Path) -> anyhow::Result<()> {
+    let Some(file) = &settings.agent.run.root_password_file else { return Ok(()) };
+    let mut salt = [0; SALT_LEN];
+    getrandom::fill(&mut salt)?;
+    let password = read_password(file)?;
+    Ok(enable_authentication(dir, password.as_bytes(), (settings.server.bcrypt_cost, salt))?)
+}
+
+/// For a cluster that runs already. Each call can be repeated, also by several members at once.
 pub(crate) async fn enable(etcd: &EtcdConfig, password_file: &Path) -> anyhow::Result<()> {
-    let text = std::fs::read_to_string(password_file).map(Zeroizing::new);
-    let text = text.with_context(|| format!("cannot read {}", password_file.display()))?;
-    let (root, password) = (|| b"root".to_vec(), text.trim_end_matches(['\r', '\n']));
-    ensure!(!password.is_empty(), "{} is empty", password_file.display());
+    let text = read_password(password_file)?;
+    let (root, password) = (|| b"root".to_vec(), text.as_str());
     let client = connect(etcd)?;
     let mut auth = client.auth();
     let add = AuthUserAddRequest { name: root(), password: password.into(), ..Default::default() };

@@ -192,7 +192,7 @@ impl Backups {
     ) -> anyhow::Result<()> {
         let complete = |facts: &mut Facts| {
             (facts.etcd_cluster_id, facts.etcd_member_id) = ids;
-            facts.server_version = holdfast_server::version::VERSION.to_owned();
+            facts.server_version = settings.server_version().to_owned();
             facts.quota_bytes = settings.server.quota_backend_bytes.max(0);
         };
         let source = source_of_member(database, &settings.agent.vault, complete).await?;

@@ -98,7 +98,7 @@ async fn carry_out(context: &Context, request: Request) -> anyhow::Result<Value>
     }
     let view = survey::members(context).await;
     let text = match request {
-        Request::Status => return Ok(json!(Report::of(context, &view))),
+        Request::Status => return Ok(json!(Report::of(context, &view).await)),
         Request::Clean => clean(context)?,
         Request::ForgetVault => forget_vault(context).await?,
         // Its record may not have been read.
@@ -135,7 +135,7 @@ async fn recover(
     let mut backups = Backups::open(&context.settings).await?;
     let origin = origin(&view, &mut backups, source).await?;
     if view.serving().next().is_none() {
-        seed::check_no_rival(&context.settings, &mut backups).await?;
+        seed::check_no_rival(&context.settings, &mut backups, false).await?;
     }
     let earlier = view.order().map(|(_, order)| order);
     lost.extend(earlier.iter().flat_map(|order| order.lost.clone()));

@@ -1,11 +1,12 @@
 //! What all steps and tasks of a member need.
 
+use crate::decide::{History, Silence};
 use crate::settings::Settings;
 use crate::state::Record;
 use crate::status::Status;
 use crate::volume;
 use holdfast_server::run::supervised::Peers;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -16,7 +17,9 @@ pub(crate) struct Context {
     pub(crate) status: Arc<Status>,
     pub(crate) peers: Peers,
     /// The members that gave no answer the last time, with the reason.
-    pub(crate) silent: Rc<RefCell<BTreeMap<String, String>>>,
+    pub(crate) silent: Rc<RefCell<BTreeMap<String, Silence>>>,
+    /// How the running server relates to the vault, once that is known.
+    pub(crate) history: Cell<Option<History>>,
     /// Held from a survey to the end of its step, so that no command comes between them.
     pub(crate) turn: Mutex<()>,
     /// Ends the pause before the next survey.
@@ -29,8 +32,8 @@ pub(crate) struct Context {
 
 impl Context {
     pub(crate) fn new(settings: Settings, status: Arc<Status>, peers: Peers) -> Context {
-        let (silent, turn, wake, agent_state, restart_agent) = Default::default();
-        Context { settings, status, peers, silent, turn, wake, agent_state, restart_agent }
+        let (silent, history, turn, wake, agent_state, restart_agent) = Default::default();
+        Context { settings, status, peers, silent, history, turn, wake, agent_state, restart_agent }
     }
 
     /// Other members see the record only when it is on the disk.

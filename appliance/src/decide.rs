@@ -3,8 +3,12 @@
 //! Invariants:
 //! - No answer and no elapsed time count as a loss of data.
 //! - Retired data never starts, and a promise counts only from a member whose server has stopped.
-//! - A member removes no entry but its own.
+//! - A member removes no entry but its own, and that of a learner which nobody expects.
+//! - Nobody starts below the floor (`floor.rs`), and nobody is ready with other data than the
+//!   majority (`readiness.rs`).
 
+mod floor;
+mod readiness;
 mod recovery;
 #[cfg(test)]
 mod simulation;
@@ -12,14 +16,18 @@ mod simulation;
 mod tests;
 mod view;
 
-pub(crate) use view::{VaultState, View};
+pub(crate) use readiness::DIVERGED;
+pub(crate) use view::{History, Silence, VaultState, View};
 
-use crate::state::{Data, Disk, MemberState, Peer, Record, Server, Source};
+use crate::state::{Data, Disk, MemberState, Peer, Record, Server, Source, Unchecked};
 
 /// What a person can do if a recovery cannot read the vault.
 pub(crate) const IF_DAMAGED: &str = "If the vault is damaged, mend it with `holdfast vault copy \
      --from REPLICA --to VAULT --heal`, or run `holdfast member recover` with --survivor or an \
      earlier --time";
+
+const JOINING: &str = "its vote, and the comparison of its data";
+const REPLACED: &str = "the vault has a cluster that has replaced it";
 
 /// What a member does next.
 #[derive(Debug, Clone, PartialEq)]
@@ -34,13 +42,17 @@ pub(crate) enum Step {
     Ask(String),
     /// Nothing: a person has taken the member out.
     Idle,
-    /// Starts the server on its data.
-    Start,
+    /// Records what is known of its start, and starts the server on its data.
+    Start(Option<Unchecked>),
+    /// Records what has become known of its start.
+    Checked(Option<Unchecked>),
+    /// Compares its running server with that of this member.
+    CompareWith(String),
     /// Stops the server.
     Stop,
     /// Records that the data must not start again, for this reason.
     Retire(&'static str),
-    /// Removes the member's former entry, which has this id.
+    /// Removes the entry with this id.
     Remove(u64),
     /// Adds a learner, or continues the one that it has.
     Join(Joining),
@@ -56,7 +68,7 @@ pub(crate) enum Step {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Joining {
     pub(crate) cluster_id: u64,
-    /// The record of a member that serves.
+    /// The record of a member that serves, with what is known of the quorum's start.
     pub(crate) record: Record,
     pub(crate) keeps_data: bool,
     /// The voters that do not serve.
@@ -71,6 +83,8 @@ pub(crate) struct Seeding {
     pub(crate) is_chosen: bool,
     /// Whether a person has declared members lost.
     pub(crate) has_lost_members: bool,
+    /// Whether no volume remembers the vault's cluster, which may then run somewhere else.
+    pub(crate) is_stranger: bool,
     /// Whether the survivor's entries after its last recorded commit are applied.
     pub(crate) keeps_unconfirmed: bool,
     /// The vault's lineage and revision on which the choice rests.
@@ -104,6 +118,9 @@ pub(crate) fn decide(view: &View) -> Step {
     if own.usable().is_some_and(|data| view.has_successor(data)) {
         return Step::Retire("a recovery has replaced its cluster");
     }
+    if let Some(step) = floor::check_own_data(view) {
+        return step;
+    }
     match (cluster, own.usable()) {
         (Some((member, cluster)), _) => beside_quorum(view, member, cluster),
         (None, Some(data)) if own.server == Server::Stopped => start(view, data),
@@ -123,16 +140,22 @@ fn wrong_volume(member: &MemberState) -> Option<Step> {
 
 /// The vault is asked, but need not answer.
 fn start(view: &View, data: &Data) -> Step {
-    let is_ahead =
-        |vault: &VaultState| vault.cluster_id == data.cluster_id && vault.revision > data.revision;
+    let own = &view.own;
+    let has_answer = view.vault().is_some()
+        || view.others.values().flatten().any(|member| member.disk != Disk::Unknown);
     if view.vault.is_none() {
         Step::ReadVault
     } else if view.is_superseded(data) {
-        Step::Retire("the vault has a cluster that has replaced it")
-    } else if data.is_sole_voter() && view.vault().is_some_and(is_ahead) {
-        Step::Retire("it is the only voter, and the vault has later revisions")
+        Step::Retire(REPLACED)
+    } else if !floor::may_vote(view, own, data) {
+        recovery::decide(view)
+    } else if data.is_sole_voter() && own.configured.len() > 1 && !has_answer {
+        Step::Wait(
+            "an answer from the vault or another member, since its data has it as the only voter"
+                .to_owned(),
+        )
     } else {
-        Step::Start
+        floor::start(view, data)
     }
 }
 
@@ -148,10 +171,21 @@ fn beside_quorum(view: &View, member: &MemberState, cluster: &Data) -> Step {
             member.name.as_str().max(&other.name)
         ));
     }
+    match (own.usable(), own.server) {
+        (Some(_), Server::Serving) if own.is_joining => return Step::Wait(JOINING.to_owned()),
+        (Some(data), Server::Serving) => return readiness::decide(view, data),
+        (_, Server::Stopped) => {
+            if let Some(step) = floor::check_quorum(view, member, cluster) {
+                return step;
+            }
+        }
+        _ => {}
+    }
     let is_absent = |id: &u64| view.serving().all(|(_, data)| data.member_id != *id);
     let join = |keeps_data| {
         let absent = cluster.voters().map(|voter| voter.id).filter(is_absent).collect();
-        let (cluster_id, record) = (cluster.cluster_id, member.record.clone());
+        let (cluster_id, unchecked) = (cluster.cluster_id, floor::of_joiner(view, cluster));
+        let record = Record { unchecked, ..member.record.clone() };
         Step::Join(Joining { cluster_id, record, keeps_data, absent })
     };
     let find =
@@ -159,17 +193,14 @@ fn beside_quorum(view: &View, member: &MemberState, cluster: &Data) -> Step {
     if let Some(data) = own.usable() {
         return match (find(&|entry| entry.id == data.member_id), own.server) {
             (None, _) => Step::Retire("it was removed from the cluster"),
-            _ if own.is_joining => {
-                Step::Wait("its vote, and the comparison of its data".to_owned())
-            }
-            (_, Server::Serving) => Step::Serve,
+            _ if own.is_joining => Step::Wait(JOINING.to_owned()),
             (Some(entry), Server::Stopped) if entry.is_learner => join(true),
             (Some(entry), Server::Running) if entry.is_learner => Step::Stop,
             (_, Server::Stopped) if data.is_sole_voter() => {
                 Step::Retire("it would serve alone, beside the quorum of the others")
             }
-            (_, Server::Stopped) => Step::Start,
-            (_, Server::Running) => Step::Wait("its server to reach the leader".to_owned()),
+            (_, Server::Stopped) => floor::start(view, data),
+            _ => Step::Wait("its server to reach the leader".to_owned()),
         };
     }
     match (
@@ -190,6 +221,8 @@ fn beside_quorum(view: &View, member: &MemberState, cluster: &Data) -> Step {
             entry.peer_urls.join(", ")
         )),
         _ if own.record.has_left => Step::Idle,
+        // A learner has no vote, so its removal harms nobody.
+        (None, Some(learner)) if !is_expected(view, learner) => Step::Remove(learner.id),
         (None, Some(learner)) => Step::Wait(format!(
             "its turn: the learner at {} joins first. If that one is gone, run `holdfast ctl \
              member remove {:x}` on a member that serves",
@@ -198,6 +231,12 @@ fn beside_quorum(view: &View, member: &MemberState, cluster: &Data) -> Step {
         )),
         (None, None) => join(false),
     }
+}
+
+/// Whether the flags of any member that answers name this entry.
+fn is_expected(view: &View, entry: &Peer) -> bool {
+    let mut urls = view.members().flat_map(|member| member.configured.values());
+    urls.any(|url| entry.peer_urls.contains(url))
 }
 
 /// Holds a promise or a new cluster back until two surveys in a row agree. The answers of one

@@ -19,7 +19,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 /// A learner that the cluster has added.
 pub(crate) struct Learner {
     join: Join,
-    id: u64,
+    pub(crate) id: u64,
     /// The flag with the members that the cluster has now.
     pub(crate) flag: String,
 }
@@ -73,11 +73,14 @@ pub(crate) async fn add(
     let join = join.unattended(joining.absent.clone());
     let (id, start) = in_time(join.add(&mut log())).await?;
     context.status.update(|current| current.state.disk = Disk::Unknown);
-    let Record { replaced_ids, last_recovery, .. } = joining.record.clone();
+    let Record { replaced_ids, last_recovery, unchecked, .. } = joining.record.clone();
     let last_recovery =
         last_recovery.map(|recovery| LastRecovery { is_unreported: false, ..recovery });
-    context
-        .save(Record { last_recovery, ..view.own.entered(joining.cluster_id, &replaced_ids) })?;
+    context.save(Record {
+        last_recovery,
+        unchecked,
+        ..view.own.entered(joining.cluster_id, &replaced_ids)
+    })?;
     Ok(Learner { join, id, flag: format!("--initial-cluster={}", start.initial_cluster) })
 }
 

@@ -3,6 +3,7 @@
 //! ```text
 //! init (process.rs)
 //!  └ member (member.rs): survey → decide → one step, again and again; the server runs in it
+//!     ├ or upstream's etcd (server/upstream.rs)
 //!     └ agent (sidecar.rs), once the member has its vote
 //! ```
 //!
@@ -21,10 +22,12 @@ mod backups;
 pub mod commands;
 mod context;
 mod decide;
+mod history;
 mod join;
 mod member;
 mod process;
 mod seed;
+mod server;
 mod settings;
 mod sidecar;
 mod state;
@@ -34,5 +37,6 @@ mod volume;
 
 pub use context::describe;
 pub use process::{end_with_parent, run};
+pub use server::exec_server;
 pub use settings::Settings;
 pub use state::Source;

@@ -5,22 +5,23 @@ use crate::context::{Context, describe};
 use crate::decide::{Confirmation, IF_DAMAGED, Step, View};
 use crate::join::{self, Learner};
 use crate::process::{RESTART_PAUSE, termination};
-use crate::settings::Settings;
+use crate::settings::{MAX_MEMBERS, Settings};
 use crate::sidecar::{Sidecar, report_alarm};
-use crate::state::{Disk, MemberState, Promise, Record, Server, Source, VERSION};
+use crate::state::{Comparison, Data, Disk, MemberState, Promise, Record, Server, Source, VERSION};
 use crate::status::{Phase, Status};
-use crate::{authentication, commands, seed, survey, volume};
-use anyhow::{Context as _, anyhow, ensure};
+use crate::{authentication, commands, history, seed, server, survey, volume};
+use anyhow::{Context as _, bail, ensure};
+use holdfast_agent::etcd::member_data::are_equal;
 use holdfast_agent::log::upload_spool;
 use holdfast_agent::stop::Stop;
 use holdfast_agent::vaults::verify::verify;
 use holdfast_restore::grow::GrowError;
-use holdfast_server::run::supervised::{self, Standby, Supervisor};
+use holdfast_server::run::supervised::{Standby, Supervisor};
 use holdfast_vault::snapshot::SnapshotOptions;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
@@ -30,25 +31,26 @@ const MIN_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(2);
 /// The longest pause after steps that have failed. Each may have read the whole vault.
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(30);
+/// The most comparisons with other processes that are remembered.
+const MAX_COMPARED: usize = 2 * MAX_MEMBERS;
 /// How long the agent may take to store the end of its log, beyond `shutdownGrace`.
 const AGENT_STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a member that stops waits for the vault to open.
 const LAST_WRITES_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// See [`supervised::serve`].
-type ServerEnd = Result<bool, String>;
 
 struct Member {
     context: Rc<Context>,
     /// `None` once the server has the ports.
     standby: Option<Standby>,
     stop_server: Rc<Notify>,
-    server_end: mpsc::Sender<ServerEnd>,
+    server_end: mpsc::Sender<server::End>,
     confirmation: Confirmation,
     /// The step of the last survey.
     step: Option<Step>,
     /// Whether `run.rootPasswordFile` has had its effect.
     has_checked_auth: bool,
+    /// Since when each comparison with another member has failed.
+    uncompared_since: Option<Instant>,
 }
 
 /// Why the process ends.
@@ -56,7 +58,7 @@ enum End {
     Signal,
     /// The decision has stopped the server. `true`: in order to go back to a moment.
     Stop(bool),
-    Server(ServerEnd),
+    Server(server::End),
 }
 
 pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
@@ -67,6 +69,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         installation: settings.installation.clone(),
         configured: settings.configured.clone(),
         client_urls: settings.member().client_urls,
+        process_id: getrandom::u64()?.max(1),
         ..MemberState::default()
     };
     state.record = state.entered(0, &[]);
@@ -84,6 +87,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         confirmation: Confirmation::default(),
         step: None,
         has_checked_auth: false,
+        uncompared_since: None,
     };
     let end = tokio::select! {
         end = member.take_steps() => end,
@@ -95,15 +99,15 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     let is_signal = matches!(end, End::Signal);
     let grace = if is_signal { context.settings.agent.shutdown_grace } else { Duration::ZERO };
     sidecar.stop(grace + AGENT_STOP_TIMEOUT).await;
-    let has_lost_entries =
-        context.status.get().server.is_some_and(|server| server.has_lost_entries());
     match end {
-        End::Server(Err(cause)) if !has_lost_entries => {
+        End::Server(server::End::Failed(cause)) => {
             show_failure(&context, &supervisor, &cause).await
         }
         End::Server(end) => {
-            let reason =
-                end.map_or("its WAL has lost entries", |_| "it was removed from the cluster");
+            let reason = match end {
+                server::End::LostEntries => "its WAL has lost entries",
+                _ => "it was removed from the cluster",
+            };
             context.status.announce(Phase::Recovering, format!("will not use its data: {reason}"));
             // `holdfast member leave` gets its answer first.
             let _turn = context.turn.lock().await;
@@ -113,7 +117,11 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         _ if context.status.get().state.server == Server::Stopped => Ok(()),
         End::Signal | End::Stop(_) => {
             member.stop_server.notify_one();
-            ended.recv().await.transpose().map_err(|cause| anyhow!(cause))?;
+            match ended.recv().await {
+                Some(server::End::Failed(cause)) => bail!(cause),
+                Some(server::End::LostEntries) => bail!("its WAL has lost entries"),
+                _ => {}
+            }
             if is_signal || matches!(end, End::Stop(true)) {
                 store_last_writes(&context)
                     .await
@@ -146,9 +154,10 @@ async fn show_failure(
 async fn store_last_writes(context: &Context) -> anyhow::Result<()> {
     context.status.update(|current| current.serves_clients = false);
     let (view, settings) = (survey::members(context).await, &context.settings);
-    let Some(data) = view.own.data().filter(|_| view.serving().next().is_none()) else {
-        return Ok(());
-    };
+    let server = context.status.get().server.filter(|_| view.serving().next().is_none());
+    let Some(server) = server else { return Ok(()) };
+    // Changes of users raise no revision, and only a snapshot has them.
+    let Some((data, has_users)) = server.last_data(context).await? else { return Ok(()) };
     let opened = timeout(LAST_WRITES_TIMEOUT, Backups::open(settings)).await;
     let mut backups = opened.ok().context("the store gives no answer")??;
     let stored = backups.state().await?;
@@ -156,13 +165,16 @@ async fn store_last_writes(context: &Context) -> anyhow::Result<()> {
         !stored.has_data || stored.cluster_id == data.cluster_id,
         "the vault has another cluster"
     );
-    // Changes of users raise no revision, and only a snapshot has them.
-    let has_users = context.status.get().server.is_some_and(|server| server.auth_revision() > 1);
     let is_behind = |backups: &Backups| {
         let index = if has_users { data.applied_index } else { 0 };
         (backups.position().1, backups.raft_index()) < (data.revision, index)
     };
     if is_behind(&backups) {
+        // After a compaction, the vault would take old data for a continuation.
+        ensure!(
+            view.own.record.unchecked.is_none_or(|own| { own.start.revision >= stored.revision }),
+            "it is not known whether its data continues the vault's"
+        );
         let ids = (data.cluster_id, data.member_id);
         let known = backups.vault.head().number;
         let outcome =
@@ -221,24 +233,33 @@ impl Member {
         }
         let (view, step) = survey::next_step(&context).await;
         self.step = Some(step.clone());
+        self.uncompared_since.take_if(|_| !matches!(step, Step::CompareWith(_)));
         if !self.confirmation.allows(&view, &step) {
             return Ok(ControlFlow::Continue(()));
         }
         match &step {
             Step::ReadVault => {}
-            Step::Serve => self.serve().await?,
+            Step::Serve => self.serve(view.own.data().map_or(0, |data| data.cluster_id)).await?,
             Step::Wait(what) => status.announce(Phase::Waiting, format!("waits for {what}")),
             Step::Ask(question) => {
+                status.update(|current| current.state.has_majority = false);
                 status.announce(Phase::Asking, format!("needs a person: {question}"));
             }
             Step::Idle => status.announce(
                 Phase::Left,
                 "has left the cluster; `holdfast member join` brings it back",
             ),
-            Step::Start => {
+            Step::Start(unchecked) => {
                 status.announce(Phase::Starting, "starts on its data");
-                self.start(None).await;
+                if *unchecked != view.own.record.unchecked {
+                    context.save(Record { unchecked: *unchecked, ..view.own.record.clone() })?;
+                }
+                self.start(view.own.data().cloned().unwrap_or_default(), None).await;
             }
+            Step::Checked(unchecked) => {
+                context.save(Record { unchecked: *unchecked, ..status.get().state.record })?;
+            }
+            Step::CompareWith(name) => self.compare_with(&view, name).await,
             Step::Stop => {
                 let goes_back = view.order().is_some_and(|(_, order)| order.source.is_moment());
                 return Ok(ControlFlow::Break(End::Stop(goes_back)));
@@ -248,12 +269,14 @@ impl Member {
                 context.save(view.own.retired(None))?;
             }
             Step::Remove(id) => {
-                status.announce(Phase::Joining, format!("removes its former entry {id:x}"));
+                status.announce(Phase::Joining, format!("removes the unused entry {id:x}"));
                 join::remove(&context, &view, *id).await?;
             }
             Step::Join(joining) => {
                 status.announce(Phase::Joining, "joins as a learner");
-                self.start(Some(join::add(&context, &view, joining).await?)).await;
+                let learner = join::add(&context, &view, joining).await?;
+                let (cluster_id, member_id) = (joining.cluster_id, learner.id);
+                self.start(Data { cluster_id, member_id, ..Data::default() }, Some(learner)).await;
             }
             Step::Promise(lineage) => {
                 let promise =
@@ -261,7 +284,15 @@ impl Member {
                 context.save(view.own.retired(Some(promise)))?;
                 status.announce(Phase::Recovering, "agrees to a new cluster");
             }
-            Step::Compare => self.compare(&view).await?,
+            Step::Compare => match self.compare(&view).await {
+                // A damaged vault must not hold up a start. No recovery accepts this revision.
+                Err(error) if view.own.usable().is_some() => {
+                    tracing::warn!(error = describe(&error), "Cannot compare it with the vault.");
+                    let skipped = view.vault().map(|vault| (vault.lineage.clone(), -1));
+                    status.update(|current| current.state.compared_with = skipped);
+                }
+                compared => compared?,
+            },
             Step::Seed(seeding) => {
                 // A failure may have changed the files, or may come from a change in them.
                 let seeded = seed::seed(&context, &view.own, seeding).await;
@@ -307,25 +338,49 @@ impl Member {
         Ok(())
     }
 
-    async fn serve(&mut self) -> anyhow::Result<()> {
+    /// A comparison that keeps failing, as with a wrong login, must not keep the member unready.
+    async fn compare_with(&mut self, view: &View, name: &str) {
+        let Context { settings, status, wake, .. } = &*self.context;
+        let Some(Ok(other)) = view.others.get(name) else { return };
+        if !view.own.is_ready {
+            status.announce(Phase::Waiting, format!("waits for the comparison with {name}"));
+        }
+        let pair = [&view.own, other]
+            .map(|one| (one.data().map_or(0, |data| data.member_id), &one.client_urls[..]));
+        let result = match are_equal(&settings.agent.etcd, pair).await {
+            Ok(true) => Comparison::Equal,
+            Ok(false) => Comparison::Differs,
+            Err(reason) => {
+                tracing::warn!(member = name, reason, "Cannot compare the data.");
+                let since = self.uncompared_since.get_or_insert_with(Instant::now);
+                if since.elapsed() < settings.agent.timings.outage_after {
+                    return;
+                }
+                Comparison::Impossible(reason)
+            }
+        };
+        self.uncompared_since = None;
+        status.update(|current| {
+            let compared = &mut current.state.compared;
+            if compared.len() >= MAX_COMPARED {
+                compared.retain(|id, _| view.members().any(|member| member.process() == *id));
+            }
+            compared.insert(other.process(), result);
+        });
+        wake.notify_one();
+    }
+
+    async fn serve(&mut self, cluster_id: u64) -> anyhow::Result<()> {
         let Context { settings, status, .. } = &*self.context;
         let current = status.get();
         if current.state.record.has_left {
             // `holdfast member leave` was interrupted before the entry was removed.
             self.context.save(Record { has_left: false, ..current.state.record.clone() })?;
         }
-        if let Some(difference) = &current.state.record.difference {
-            let text = format!(
-                "needs a person: {difference}. Run `holdfast member join` on that one, and then \
-                 here if it was another"
-            );
-            status.announce(Phase::Asking, text);
-            return Ok(());
-        }
         let Some(server) = current.server else { return Ok(()) };
         if let Some(file) = &settings.agent.run.root_password_file
             && !self.has_checked_auth
-            && !server.is_auth_enabled()
+            && !server.is_auth_enabled(settings).await?
         {
             authentication::enable(&settings.agent.etcd, file)
                 .await
@@ -334,28 +389,29 @@ impl Member {
         self.has_checked_auth = true;
         if current.state.record.cluster_id == 0 {
             // The data is from a server that ran without `holdfast run`.
-            self.context.save(current.state.entered(server.position().cluster_id, &[]))?;
+            self.context.save(Record { cluster_id, ..status.get().state.record })?;
         }
+        status.update(|current| current.state.has_majority = true);
         status.announce(Phase::Serving, "serves");
         Ok(())
     }
 
-    async fn start(&mut self, learner: Option<Learner>) {
+    async fn start(&mut self, data: Data, learner: Option<Learner>) {
         let Some(standby) = self.standby.take() else { return };
         standby.close().await;
         let (context, is_joining) = (self.context.clone(), learner.is_some());
         context.status.update(|current| {
             let state = &mut current.state;
-            (state.server, state.disk, state.is_joining) =
-                (Server::Running, Disk::Unknown, is_joining);
+            (state.server, state.disk, state.is_joining, state.floor) =
+                (Server::Running, Disk::Unknown, is_joining, None);
         });
-        let mut flags = context.settings.flags.clone();
-        flags.extend(learner.as_ref().map(|learner| learner.flag.clone()));
-        let (status, stop, end) =
-            (context.status.clone(), self.stop_server.clone(), self.server_end.clone());
+        let flag = learner.as_ref().map(|learner| learner.flag.clone());
+        let (own, stop, end) = (context.clone(), self.stop_server.clone(), self.server_end.clone());
         spawn_local(async move {
-            end.send(supervised::serve(&flags, status, stop.notified()).await).await
+            end.send(server::serve(&own, (data, flag), stop.notified()).await).await
         });
+        let own = context.clone();
+        spawn_local(async move { history::check(&own).await });
         let Some(learner) = learner else { return };
         spawn_local(async move {
             match learner.finish(&context).await {

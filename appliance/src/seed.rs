@@ -7,16 +7,15 @@ use crate::decide::Seeding;
 use crate::settings::Settings;
 use crate::state::{Disk, LastRecovery, MemberState, Record, Source};
 use crate::status::Phase;
-use crate::volume;
+use crate::{authentication, volume};
 use anyhow::{Context as _, bail, ensure};
 use holdfast_agent::config::{RestoreFrom, VaultConfig};
-use holdfast_agent::log::rival::evidence_of_busy_cluster;
+use holdfast_agent::log::rival::{evidence_of_any_cluster, evidence_of_busy_cluster};
 use holdfast_agent::snapshot::import::import;
 use holdfast_agent::vaults::VaultPlace;
 use holdfast_agent::vaults::verify::damaged_objects;
 use holdfast_core::datadir;
 use holdfast_core::membership::Founding;
-use holdfast_core::versions::NEWEST_TAKEN_OVER;
 use holdfast_restore::plan::{BumpChoice, BumpDecision, Host};
 use holdfast_restore::rebuild::RebuildSpec;
 use holdfast_restore::recover::stopped::{StoppedMember, build_empty};
@@ -45,7 +44,7 @@ pub(crate) async fn seed(
     let settings = &context.settings;
     announce("builds the new cluster");
     let mut backups = Backups::open(settings).await?;
-    check_no_rival(settings, &mut backups).await?;
+    check_no_rival(settings, &mut backups, seeding.is_stranger).await?;
     // Meanwhile the log may have got an object that was late.
     let mut backups = Backups::of(backups.vault).await;
     ensure!(backups.position() == seeding.vault, "the vault has changed since the decision");
@@ -61,10 +60,12 @@ pub(crate) async fn seed(
         _ if is_recovery => build.restore(&mut backups).await?,
         (_, Some(from)) => build.copy(from).await.context("run.restoreFrom")?,
         (_, None) => {
-            build_empty(RebuildSpec::new(founding.clone(), NEWEST_TAKEN_OVER), build.dir)?;
+            build_empty(RebuildSpec::new(founding.clone(), settings.target_version()), build.dir)?;
             "no data".to_owned()
         }
     };
+
+    authentication::enable_in_files(settings, build.dir).context("run.rootPasswordFile")?;
 
     announce("stores the new cluster in the vault");
     let text = format!("{} began a new cluster with {origin}", own.name);
@@ -101,13 +102,20 @@ pub(crate) async fn seed(
     context.save(Record { last_recovery, ..own.entered(cluster_id, &seeding.replaced_ids) })
 }
 
-/// Members that were declared lost, or a twin of this installation, may still reach the store.
+/// Members that were declared lost, or a twin of this installation, may still reach the store. A
+/// stranger waits until even an idle cluster would have shown that.
 pub(crate) async fn check_no_rival(
     settings: &Settings,
     backups: &mut Backups,
+    is_stranger: bool,
 ) -> anyhow::Result<()> {
     let log = settings.agent.revision_log.unwrap_or_default();
-    match evidence_of_busy_cluster(log, &mut backups.vault).await? {
+    let evidence = if is_stranger {
+        evidence_of_any_cluster(&settings.agent, &mut backups.vault).await?
+    } else {
+        evidence_of_busy_cluster(log, &mut backups.vault).await?
+    };
+    match evidence {
         Some(sign) => {
             bail!("a cluster still writes to the vault: {sign}. Stop it, or use another vault")
         }
@@ -123,7 +131,7 @@ impl Build<'_> {
         let bump = BumpDecision::decide(BumpChoice::Auto, highest, (&mark, now_ms()), true)?;
         Ok(RebuildSpec {
             bump_to: bump.to,
-            ..RebuildSpec::new(self.founding.clone(), NEWEST_TAKEN_OVER)
+            ..RebuildSpec::new(self.founding.clone(), self.settings.target_version())
         })
     }
 

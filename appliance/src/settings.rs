@@ -1,15 +1,17 @@
 //! A member's settings: etcd's flags, completed so that all members can have the same, and the
 //! agent's configuration.
 
+use crate::server::Program;
 use crate::state::Roster;
 use anyhow::{Context, anyhow, ensure};
 use holdfast_agent::config::machine;
 use holdfast_agent::vaults::ConnectKms;
 use holdfast_core::bootstrap::MemberDirs;
+use holdfast_core::versions::{EtcdVersion, NEWEST_TAKEN_OVER};
 use holdfast_restore::grow::NewMember;
 use holdfast_restore::start::{default_client_urls, listen_urls};
 use holdfast_server::config::variables::{Variables, as_variables, with_absolute_paths};
-use holdfast_server::config::{Config, MemberUrl, parse_cluster};
+use holdfast_server::config::{Config, MemberUrl, flag_of_variable, parse_cluster};
 
 /// The most members that are asked.
 pub(crate) const MAX_MEMBERS: usize = 32;
@@ -18,6 +20,9 @@ pub(crate) const MAX_MEMBERS: usize = 32;
 pub struct Settings {
     pub(crate) agent: holdfast_agent::Config,
     pub(crate) connect_kms: ConnectKms,
+    /// `None`: the server is the bundled one.
+    pub(crate) program: Option<Program>,
+    /// With a `program`, only what [`is_shared`] with it.
     pub(crate) server: Box<Config>,
     /// The server's flags. With them it never founds a cluster.
     pub(crate) flags: Vec<String>,
@@ -37,7 +42,14 @@ impl Settings {
         variables: &Variables,
     ) -> anyhow::Result<Settings> {
         let (flags, configured) = complete(variables.completed(flags), &machine::host())?;
-        let server = Variables::default().config(&flags)?;
+        let program = agent.server_binary()?.map(|path| Program::new(&path));
+        let program = program.transpose().context("run.serverBinary")?;
+        let server = if program.is_some() {
+            let shared = as_variables(&flags).0.into_iter().filter(|(name, _)| is_shared(name));
+            Variables(shared.collect()).config(&[])?
+        } else {
+            Variables::default().config(&flags)?
+        };
         ensure!(
             !server.force_new_cluster,
             "--force-new-cluster would split the cluster; use `holdfast member recover --survivor`"
@@ -45,7 +57,16 @@ impl Settings {
         Config { is_new_cluster: true, ..*server.clone() }.check_initial_cluster()?;
         let first = || configured.values().next().cloned();
         let installation = agent.run.installation.clone().or_else(first).unwrap_or_default();
-        Ok(Settings { agent, connect_kms, server, flags, configured, installation })
+        Ok(Settings { agent, connect_kms, program, server, flags, configured, installation })
+    }
+
+    /// The version for which a new member's files are written.
+    pub(crate) fn target_version(&self) -> EtcdVersion {
+        self.program.as_ref().map_or(NEWEST_TAKEN_OVER, |program| program.minor_version)
+    }
+
+    pub(crate) fn server_version(&self) -> &str {
+        self.program.as_ref().map_or(holdfast_server::version::VERSION, |program| &program.version)
     }
 
     pub(crate) fn dirs(&self) -> MemberDirs {
@@ -59,6 +80,33 @@ impl Settings {
             client_urls: texts(&self.server.advertise_client_urls),
         }
     }
+}
+
+/// Whether the member itself needs this setting of upstream's etcd. The others are not checked,
+/// since each version has its own.
+fn is_shared(variable: &str) -> bool {
+    const STARTS: [&str; 19] = [
+        "name",
+        "data-dir",
+        "initial-",
+        "listen-",
+        "advertise-",
+        "peer-",
+        "client-",
+        "cert-file",
+        "key-file",
+        "trusted-ca-file",
+        "auto-tls",
+        "self-signed-",
+        "cipher-suites",
+        "tls-",
+        "quota-",
+        "bcrypt-cost",
+        "force-new-cluster",
+        "election-timeout",
+        "heartbeat-interval",
+    ];
+    flag_of_variable(variable).is_some_and(|flag| STARTS.iter().any(|own| flag.starts_with(own)))
 }
 
 fn texts(urls: &[MemberUrl]) -> Vec<String> {

@@ -119,8 +119,8 @@ async fn keep_claim(context: &Context) {
     let mut open: Option<Vault> = None;
     loop {
         let (state, known) = (context.status.state().await, open.take());
-        if let Some(data) =
-            state.usable().filter(|_| state.server == Server::Serving && is_leader(context))
+        if let Some(data) = state.usable().filter(|_| state.server == Server::Serving)
+            && is_leader(context).await
         {
             let update = async {
                 let mut vault = match known {
@@ -154,12 +154,9 @@ async fn keep_claim(context: &Context) {
     }
 }
 
-fn is_leader(context: &Context) -> bool {
-    context
-        .status
-        .get()
-        .server
-        .is_some_and(|server| *server.leader().borrow() == server.position().member_id)
+async fn is_leader(context: &Context) -> bool {
+    let Some(server) = context.status.get().server else { return false };
+    server.ask().await.is_some_and(|answer| answer.is_leader)
 }
 
 async fn report_recovery(context: &Context) {

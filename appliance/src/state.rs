@@ -1,7 +1,8 @@
 //! What a member remembers on its volume, and what it tells the others. Both are JSON that members
 //! of different releases read, so fields may only be added, with a default.
 
-use holdfast_policies::choice::{Candidate, Holder, Position, Quality};
+use holdfast_core::membership::Member;
+use holdfast_policies::choice::{self, Candidate, Holder, Quality};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -30,6 +31,25 @@ pub(crate) struct Record {
     /// What its join has found, if the members had different data. It is not ready on this data.
     pub(crate) difference: Option<String>,
     pub(crate) last_recovery: Option<LastRecovery>,
+    /// Set while nothing has shown that its data continues the vault's.
+    pub(crate) unchecked: Option<Unchecked>,
+}
+
+/// A place in the history of one cluster.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Position {
+    pub(crate) revision: i64,
+    pub(crate) index: u64,
+}
+
+/// A start that may have been one on old data.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Unchecked {
+    /// The highest position that a member with this data is known to have had before the start.
+    pub(crate) start: Position,
+    /// The process of a checked member, and its position at that time. That counts once the two
+    /// have the same data.
+    pub(crate) beside: Option<(u64, Position)>,
 }
 
 /// A member's consent to one attempt at a new cluster.
@@ -100,6 +120,31 @@ pub(crate) struct MemberState {
     pub(crate) is_ready: bool,
     /// What it does or waits for, for people.
     pub(crate) activity: String,
+    /// While its server is stopped: the vault's cluster and position, as it has last read them.
+    #[serde(default)]
+    pub(crate) floor: Option<(u64, Position)>,
+    /// Random for each process. 0: the member is of an earlier release.
+    #[serde(default)]
+    pub(crate) process_id: u64,
+    /// Its comparisons with other members, by their [`MemberState::process`].
+    #[serde(default)]
+    pub(crate) compared: BTreeMap<u64, Comparison>,
+    /// Whether most voters have been seen to have its data.
+    #[serde(default)]
+    pub(crate) has_majority: bool,
+    /// The members that its agent has found to differ from the majority, in hex.
+    #[serde(default)]
+    pub(crate) outvoted: Vec<String>,
+}
+
+/// The result of comparing two members' data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Comparison {
+    Equal,
+    Differs,
+    /// It has failed again and again, for this reason.
+    Impossible(String),
 }
 
 /// The state of a member's server.
@@ -162,6 +207,21 @@ pub(crate) struct Peer {
     pub(crate) is_learner: bool,
 }
 
+impl From<Member> for Peer {
+    fn from(Member { id, name, peer_urls, is_learner, .. }: Member) -> Peer {
+        Peer { id, name, peer_urls, is_learner }
+    }
+}
+
+impl Disk {
+    pub(crate) fn into_data(self) -> Option<Data> {
+        match self {
+            Disk::Holds(data) => Some(data),
+            Disk::Unknown | Disk::Empty => None,
+        }
+    }
+}
+
 impl Source {
     /// Whether it also replaces a cluster that serves.
     pub(crate) fn is_moment(self) -> bool {
@@ -169,19 +229,41 @@ impl Source {
     }
 }
 
+impl Position {
+    /// Whether it has all that `floor` has.
+    pub(crate) fn reaches(self, floor: Position) -> bool {
+        self.revision >= floor.revision && self.index >= floor.index
+    }
+}
+
 impl Data {
+    pub(crate) fn applied(&self) -> Position {
+        Position { revision: self.revision, index: self.applied_index }
+    }
+
+    /// The end of its log, which the others may know to be committed.
+    pub(crate) fn end(&self) -> Position {
+        let (revision, index) = self.unconfirmed.unwrap_or_default();
+        let index = index.max(self.applied_index).max(self.last_entry.1);
+        Position { revision: revision.max(self.revision), index }
+    }
+
+    pub(crate) fn lists(&self, member_id: u64) -> bool {
+        self.members.iter().any(|member| member.id == member_id)
+    }
+
     pub(crate) fn voters(&self) -> impl Iterator<Item = &Peer> {
         self.members.iter().filter(|member| !member.is_learner)
     }
 
     /// What it offers to the choice of a state.
     pub(crate) fn candidate(&self, name: &str) -> Candidate {
-        let position = Position::new(self.revision, self.applied_index);
+        let position = choice::Position::new(self.revision, self.applied_index);
         let mut candidate = Candidate::new(Holder::Member, name, position);
         candidate.quality = if self.is_partial { Quality::Partial } else { Quality::Exact };
         candidate.unconfirmed =
-            self.unconfirmed.map(|(revision, index)| Position::new(revision, index));
-        candidate.bound = Position::new(self.bound.0.max(self.revision), self.bound.1);
+            self.unconfirmed.map(|(revision, index)| choice::Position::new(revision, index));
+        candidate.bound = choice::Position::new(self.bound.0.max(self.revision), self.bound.1);
         candidate.last_entry = self.last_entry;
         candidate
     }
@@ -208,6 +290,14 @@ impl MemberState {
     /// Its data, if a server may run on it.
     pub(crate) fn usable(&self) -> Option<&Data> {
         self.data().filter(|data| data.damage.is_none() && !self.record.is_retired)
+    }
+
+    /// What tells its process from all others.
+    pub(crate) fn process(&self) -> u64 {
+        match self.process_id {
+            0 => self.data().map_or(0, |data| data.member_id),
+            id => id,
+        }
     }
 
     /// Whether that entry has this member's peer URL.

@@ -1,15 +1,13 @@
 //! The member's present state, and the pages that show it to other members, probes and Prometheus.
 
-use crate::state::{Data, Disk, MemberState, Peer, Server};
+use crate::server::Running;
+use crate::state::{Disk, MemberState, Server};
 use holdfast_server::member::Member;
 use holdfast_server::run::supervised::{Port, Supervisor};
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::watch;
 
 pub(crate) const STATE_PATH: &str = "/holdfast/state";
-/// How long a quorum may take to confirm a read.
-pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a member is busy with.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -37,7 +35,7 @@ pub(crate) struct Current {
     /// Without what only the running server knows.
     pub(crate) state: MemberState,
     pub(crate) phase: Phase,
-    pub(crate) server: Option<Arc<dyn Member>>,
+    pub(crate) server: Option<Running>,
     pub(crate) serves_clients: bool,
     /// Why the agent does not run, although it should.
     pub(crate) agent_failure: Option<String>,
@@ -83,28 +81,11 @@ impl Status {
         let Current { mut state, server, serves_clients, phase, .. } = self.get();
         state.is_ready = phase == Phase::Serving;
         let Some(server) = server else { return state };
-        let has_leader = *server.leader().borrow() != 0;
-        if serves_clients
-            && has_leader
-            && matches!(tokio::time::timeout(READ_TIMEOUT, server.read(false)).await, Ok(Ok(())))
-            && !server.is_learner()
-        {
+        let Some(answer) = server.ask().await else { return state };
+        if serves_clients && answer.has_quorum {
             state.server = Server::Serving;
         }
-        let position = server.position();
-        state.disk = Disk::Holds(Data {
-            cluster_id: position.cluster_id,
-            member_id: position.member_id,
-            revision: position.revision,
-            applied_index: server.applied_index(),
-            members: Vec::from_iter(server.members().into_iter().map(|member| Peer {
-                id: member.id,
-                name: member.name,
-                peer_urls: member.peer_urls,
-                is_learner: member.is_learner,
-            })),
-            ..Data::default()
-        });
+        state.disk = Disk::Holds(answer.data);
         state
     }
 
@@ -142,7 +123,7 @@ impl Supervisor for Status {
     }
 
     fn started(&self, member: Arc<dyn Member>) {
-        self.update(|current| current.server = Some(member));
+        self.update(|current| current.server = Some(Running::Bundled(member)));
     }
 
     fn serves_clients(&self) {

@@ -2,24 +2,34 @@
 
 use crate::backups::Backups;
 use crate::context::{Context, describe};
-use crate::decide::{Step, View, decide};
-use crate::settings::MAX_MEMBERS;
+use crate::decide::{Silence, Step, View, decide};
+use crate::server::{READ_TIMEOUT, state_url};
+use crate::settings::{MAX_MEMBERS, Settings};
 use crate::state::{MemberState, Server, VERSION};
-use crate::status::{READ_TIMEOUT, STATE_PATH};
+use crate::status::STATE_PATH;
 use anyhow::{Context as _, ensure};
 use holdfast_agent::config::Recovery;
+use holdfast_agent::report::state::AgentState;
+use holdfast_agent::vaults::VaultPlace;
+use holdfast_server::config::MemberUrl;
 use holdfast_server::run::supervised::Peers;
+use holdfast_vault::format::ROOT_NAME;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// How long a member may take to answer. It is the server's limit too, and allows for slow DNS.
 const MEMBER_TIMEOUT: Duration = READ_TIMEOUT.saturating_add(Duration::from_secs(5));
 /// How long a survey waits for a member that was silent the last time.
 const SILENT_MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long the vault may hold up the start of sound data.
-const VAULT_TIMEOUT_AT_START: Duration = Duration::from_secs(5);
+/// How long a store that is away may hold up a start or a join, and one that is only slow.
+const STORE_TIMEOUT_AT_START: Duration = Duration::from_secs(5);
+const VAULT_TIMEOUT_AT_START: Duration = Duration::from_secs(30);
 const VAULT_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// How a peer port without the page answers.
+const NO_PAGE: &str = "404 Not Found";
 
 /// Surveys and decides.
 pub(crate) async fn next_step(context: &Context) -> (View, Step) {
@@ -33,7 +43,12 @@ pub(crate) async fn next_step(context: &Context) -> (View, Step) {
 
 /// A view without the vault.
 pub(crate) async fn members(context: &Context) -> View {
+    let agent = AgentState::load(&context.settings.agent.state_directory).unwrap_or_default();
+    let outvoted = agent.failed_members.into_iter().filter(|member| member.has_diverged());
+    let outvoted = outvoted.map(|member| member.member_id).collect();
+    context.status.update(|current| current.state.outvoted = outvoted);
     let mut view = View {
+        history: context.history.get(),
         own: context.status.state().await,
         others: BTreeMap::new(),
         vault: None,
@@ -45,9 +60,13 @@ pub(crate) async fn members(context: &Context) -> View {
 
 /// Reads the vault, and asks the members that only it names.
 pub(crate) async fn add_vault(context: &Context, view: &mut View) {
-    let may_start = view.own.usable().is_some() && view.own.server == Server::Stopped;
+    let is_stopped = view.own.server == Server::Stopped;
+    let may_start = is_stopped && (view.own.usable().is_some() || view.serving().next().is_some());
     let limit = if may_start { VAULT_TIMEOUT_AT_START } else { VAULT_TIMEOUT };
     let reading = async {
+        if may_start {
+            reach_store(&context.settings).await?;
+        }
         let backups = Backups::open(&context.settings).await?;
         anyhow::Ok((backups.state().await?, backups))
     };
@@ -58,12 +77,23 @@ pub(crate) async fn add_vault(context: &Context, view: &mut View) {
             return;
         }
     };
+    let floor = is_stopped.then(|| (state.cluster_id, state.position()));
+    context.status.update(|current| current.state.floor = floor);
     view.vault = Some(Ok(state.clone()));
     add_members(context, view).await;
     // Replicas can be slow, so only the seed asks them.
     if matches!(decide(view), Step::Seed(seeding) if !seeding.is_chosen) {
         view.vault = Some(within(limit, backups.complete(&context.settings, state)).await);
     }
+}
+
+/// One request tells a store that is away from one that is slow.
+async fn reach_store(settings: &Settings) -> anyhow::Result<()> {
+    let store =
+        VaultPlace::configured(&settings.agent.vault, &settings.connect_kms)?.store(false)?;
+    let answer = timeout(STORE_TIMEOUT_AT_START, store.exists(ROOT_NAME)).await;
+    answer.ok().context("the store gives no answer")??;
+    Ok(())
 }
 
 async fn within<T>(
@@ -91,13 +121,12 @@ async fn add_members(context: &Context, view: &mut View) {
 
 /// A member that hangs must not slow every step down. The question to it runs on, and if it gets a
 /// late answer, the next survey gives it the full time again.
-async fn answer_of(context: &Context, name: &str, url: String) -> Result<MemberState, String> {
+async fn answer_of(context: &Context, name: &str, url: String) -> Result<MemberState, Silence> {
     let earlier = context.silent.borrow().get(name).cloned();
     let (peers, silent) = (context.peers.clone(), context.silent.clone());
     let (installation, name) = (context.settings.installation.clone(), name.to_owned());
     let asking = tokio::task::spawn_local(async move {
-        let answer =
-            ask(&peers, &installation, &name, &url).await.map_err(|error| describe(&error));
+        let answer = ask_at_either_port(&peers, (&installation, &name), &url).await;
         match &answer {
             Ok(_) => silent.borrow_mut().remove(&name),
             Err(reason) => silent.borrow_mut().insert(name, reason.clone()),
@@ -108,7 +137,32 @@ async fn answer_of(context: &Context, name: &str, url: String) -> Result<MemberS
         Some(reason) => timeout(SILENT_MEMBER_TIMEOUT, asking).await.or(Err(reason))?,
         None => asking.await,
     };
-    answer.map_err(|error| error.to_string())?
+    answer.map_err(|error| Silence { reason: error.to_string(), is_listening: false })?
+}
+
+/// Upstream's etcd has no pages of ours on the peer port.
+async fn ask_at_either_port(
+    peers: &Peers,
+    (installation, name): (&str, &str),
+    url: &str,
+) -> Result<MemberState, Silence> {
+    let mut answer = ask(peers, installation, name, url).await;
+    if let Some(url) = state_url(url)
+        && answer.as_ref().is_err_and(|error| error.to_string().ends_with(NO_PAGE))
+    {
+        answer = ask(peers, installation, name, &url).await.context(url);
+    }
+    match answer {
+        Ok(state) => Ok(state),
+        Err(error) => {
+            Err(Silence { reason: describe(&error), is_listening: is_listening(url).await })
+        }
+    }
+}
+
+async fn is_listening(url: &str) -> bool {
+    let Ok(url) = MemberUrl::parse(url) else { return false };
+    matches!(timeout(READ_TIMEOUT, TcpStream::connect(url.address())).await, Ok(Ok(_)))
 }
 
 /// Addresses are reused, so an answer counts only if it names the member that was asked.

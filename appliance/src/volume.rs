@@ -3,6 +3,7 @@
 use crate::settings::Settings;
 use crate::state::{Data, Disk, Peer, Record, VERSION};
 use anyhow::{Context, bail, ensure};
+use holdfast_agent::config::RUN_RECORD_FILE as RECORD_FILE;
 use holdfast_core::disk::free_bytes;
 use holdfast_restore::recover::stopped::StoppedMember;
 use holdfast_restore::salvage::Report;
@@ -13,7 +14,6 @@ use std::fs::{self, File, TryLockError};
 use std::io::{ErrorKind, Read};
 use std::path::PathBuf;
 
-const RECORD_FILE: &str = "holdfast-run.json";
 const LOCK_FILE: &str = "holdfast-run.lock";
 const MAX_RECORD_BYTES: u64 = 1 << 20;
 
@@ -72,6 +72,16 @@ pub(crate) async fn examine(
         return Ok(Disk::Empty);
     };
     let (report, (members, applied_index)) = (member.report(), member.members_and_index());
+    // Upstream's etcd leaves an empty database if its start as a learner fails.
+    if report.ids.is_none() && report.is_consistent() && (report.revision, applied_index) <= (1, 0)
+    {
+        return Ok(Disk::Empty);
+    }
+    // After an unchecked start, a compaction hides whether it has the vault's records.
+    let is_hidden = |stored: i64| {
+        record.unchecked.is_some_and(|own| own.start.revision < stored)
+            && member.compact_revision() > stored
+    };
     let (is_partial, candidate) = (!is_whole(report), member.candidate(""));
     let without_log = || report.ids.is_none().then(|| "there is no WAL".to_owned());
     Ok(Disk::Holds(Data {
@@ -79,16 +89,13 @@ pub(crate) async fn examine(
         member_id: report.ids.unwrap_or_default().node_id,
         revision: report.revision,
         applied_index,
-        members: Vec::from_iter(members.into_iter().map(|member| Peer {
-            id: member.id,
-            name: member.name,
-            peer_urls: member.peer_urls,
-            is_learner: member.is_learner,
-        })),
+        members: members.into_iter().map(Peer::from).collect(),
         damage: report.damage.first().cloned().or_else(without_log),
         is_partial,
         differs: match vault {
-            Some(state) if !is_partial => member.differences(state).await? > 0,
+            Some(state) if !is_partial => {
+                is_hidden(state.revision()) || member.differences(state).await? > 0
+            }
             _ => false,
         },
         unconfirmed: candidate.unconfirmed.map(|end| (end.revision, end.raft_index)),

@@ -35,6 +35,7 @@ pub mod plan;
 pub mod prepare;
 mod probe;
 mod rehearsal;
+mod root_user;
 pub mod services;
 mod settings;
 mod stage;

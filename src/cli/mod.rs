@@ -14,6 +14,7 @@ mod browse;
 mod care;
 mod config;
 mod console;
+pub(crate) mod copy_program;
 mod creation;
 mod deleted;
 mod diff;

@@ -1,4 +1,4 @@
-//! `holdfast run`: the bundled server with its agent, as a member that nobody attends.
+//! `holdfast run`: a server with its agent, as a member that nobody attends.
 
 use super::logging::{self, LogArguments};
 use super::member::ConfigArgument;
@@ -20,6 +20,7 @@ pub(crate) struct RunArguments {
 }
 
 pub(crate) fn run(arguments: &RunArguments, log: &LogArguments) -> anyhow::Result<ExitCode> {
+    holdfast_appliance::exec_server()?;
     let config = arguments.config.load()?;
     logging::start(log, Some(&config.log));
     let variables = Variables(server::environment());

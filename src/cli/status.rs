@@ -161,6 +161,10 @@ fn as_json(vault: &Vault, findings: &Findings, verdict: &Verdict, now: i64) -> V
                 "log": found.locks.log.as_ref().and_then(lock_as_json),
             })),
         })).collect::<Vec<_>>(),
+        "last_recovery": last_recovery(vault).map(|(time_ms, text)| json!({
+            "time_ms": time_ms,
+            "text": text,
+        })),
         "control_plane": findings.control_plane,
         "snapshots": findings.snapshots,
         "packs_log": vault.head().packs_log,
@@ -248,6 +252,10 @@ fn screen(
     out.fields("Policy", &policy::lines(vault, nodes));
     out.field("Next backup", &next_backup(findings, now));
     out.field("Proven restore", &proven(findings, at));
+    if let Some((time_ms, text)) = last_recovery(vault) {
+        let time = time_ms.map(|time_ms| format!("{}: ", at(time_ms))).unwrap_or_default();
+        out.field("Last recovery", &format!("{time}{}", text::printable(text.as_bytes())));
+    }
     let urgent = care.iter().flat_map(Report::needs).filter(|one| one.severity == Severity::Urgent);
     let alarms = verdict.failures().filter(|found| found.check > Check::Stores);
     let alarms = match alarms.count() + urgent.count() {
@@ -280,6 +288,14 @@ fn screen(
         );
     }
     terminal::fit(std::io::stdout(), out.text)
+}
+
+/// How `holdfast run` began the present timeline, unless that is the first. The time is known while
+/// its first snapshot is kept.
+fn last_recovery(vault: &Vault) -> Option<(Option<i64>, String)> {
+    let lineage = vault.head().lineage.as_ref().filter(|_| vault.head().claim.is_some())?;
+    let first = vault.chain().catalogue().get(lineage.since_number);
+    (!lineage.parent_id.is_empty()).then(|| (first.map(|one| one.time_ms), lineage.reason.clone()))
 }
 
 fn care_line(report: Option<&Report>, now: i64) -> String {

@@ -19,6 +19,7 @@ from typing import Any
 HOLDFAST = Path(
     os.environ.get("HOLDFAST_BIN") or Path(__file__).parents[2] / "target/debug/holdfast"
 ).resolve()
+PEERS = Path(os.environ.get("HOLDFAST_PEERS") or Path.home() / ".cache/holdfast/peers")
 # The log lines that mark a step. A wait is none.
 STEP = re.compile(
     r"This member (?!waits|needs|cannot|serves|has left)([a-z]+ ?){1,3}"
@@ -51,6 +52,7 @@ class Member:
         self.volume = Path(f"{cluster.number}-{self.name}").resolve()
         self.config, self.log = self.volume.with_suffix(".yaml"), self.volume.with_suffix(".log")
         self.files = self.volume / "etcd/member"
+        self.program, self.server = HOLDFAST, Cluster.server
         self.process: subprocess.Popen[str] | None = None
         self.lock = threading.RLock()
         # The steps at which it was killed; None: it is not killed.
@@ -58,6 +60,8 @@ class Member:
 
     def start(self) -> None:
         cluster = self.cluster
+        etcd = str(PEERS / f"etcd-{self.server}")
+        upstream = {} if self.server == "bundled" else {"serverBinary": etcd}
         self.config.write_text(json.dumps({
             "etcd": {"endpoints": [f"http://{self.host}:2379"], **cluster.login},
             "vault": {"url": str(cluster.vault), "encryptionConfig": "keys.yaml",
@@ -66,13 +70,13 @@ class Member:
             "schedule": {"retryAfter": "1s", "longestRetry": "2s"},
             "hooks": {"command": ["sh", "-c", f"cat >> {cluster.hooks}"]},
             "stateDirectory": str(self.volume / "agent"),
-            "run": cluster.run,
+            "run": cluster.run | upstream,
             **cluster.sections,
         }))
         peers = ",".join(f"{other.name}=http://{other.host}:2380" for other in cluster.members)
         with self.lock:
             self.process = subprocess.Popen(
-                [HOLDFAST, "run", "--config", self.config, f"--name={self.name}",
+                [self.program, "run", "--config", self.config, f"--name={self.name}",
                  f"--data-dir={self.files.parent}", f"--initial-cluster={peers}",
                  f"--listen-client-urls=http://{self.host}:2379", "--log-level=error",
                  f"--listen-metrics-urls=http://{self.host}:2381", "--bcrypt-cost=4", *cluster.flags],
@@ -146,8 +150,18 @@ class Member:
 
     def says(self, text: str) -> None:
         """Waits until it gives this reason for not serving."""
-        wait_for(f"{self.name} to say {text!r}", lambda: text in self.page(2380, STATE)[1])
+        wait_for(f"{self.name} to say {text!r}", lambda: text in self.state())
         assert not self.is_ready()
+
+    def state(self) -> str:
+        status, page = self.page(2380, STATE)
+        return self.page(2382, STATE)[1] if status == 404 else page
+
+    def child(self, word: str) -> int:
+        """The agent or etcd, by a word of its command."""
+        assert self.process
+        (own,) = children(self.process.pid)
+        return next(pid for pid in children(own) if word in Path(f"/proc/{pid}/cmdline").read_text())
 
 
 STATE = "/holdfast/state"
@@ -180,6 +194,7 @@ def start(*members: Member) -> None:
 class Cluster:
     numbers = itertools.count(1)
     kills = False
+    server = "bundled"
 
     def __init__(self, size: int, vault: Path | None = None, **run: object) -> None:
         self.number, self.run, self.recovery_point = next(Cluster.numbers), run, "1s"

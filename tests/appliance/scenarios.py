@@ -77,6 +77,8 @@ def all_lost() -> None:
         first.says("waits for the vault")
     cluster.heals(keys)
     cluster.tells_hooks('"event":"restore"')
+    assert re.search(r"^Last recovery .* began a new cluster with revision",
+                     first.command("status").stdout, re.MULTILINE)
     metrics = third.page(2381, "/holdfast/metrics")[1]
     assert re.search(r"^holdfast_member_recovery_timestamp_seconds [1-9]", metrics, re.MULTILINE)
     watch = holdfast("ctl", "--endpoints", f"{first.host}:2379", "watch", "x", "--rev", 5)
@@ -262,7 +264,7 @@ def rolled_back_alone() -> None:
     assert only.process
     (server,) = children(only.process.pid)
     cluster.stored()
-    os.kill(children(server)[0], signal.SIGKILL)
+    os.kill(only.child("\0agent\0"), signal.SIGKILL)
     cluster.tells_hooks("its agent has ended")
     keys = cluster.stored()
     assert children(only.process.pid) == [server]
@@ -500,13 +502,14 @@ def different_data() -> None:
     database = second.files / "snap/db"
     database.write_bytes(database.read_bytes().replace(b"right value", b"wrong value"))
     second.start()
-    # A join compares only the voters that serve when it begins.
-    cluster.heals(set())
+    second.says("its data differs from that of m0")
+    assert re.search(r"^m1 +differs", first.command("member", "status").stdout, re.MULTILINE)
+    assert first.is_ready()
     third.start()
     third.says("members have different data")
     stop(third)
     third.start()
-    third.says("needs a person: members have different data")
+    third.says("members have different data")
     second.retries("member", "join")
     third.retries("member", "join")
 
@@ -567,6 +570,10 @@ def moving_in() -> None:
     guarded = Cluster(2, restoreFrom={"file": "old.db"}, rootPasswordFile="password")
     guarded.login = {"user": "root", "passwordFile": "password"}
     start(*guarded.members)
+    answer = (0, "")
+    while answer[0] not in (200, 400):
+        answer = guarded.members[0].page(2379, "/v3/kv/put", '{"key": "eA=="}')
+    assert "user name is empty" in answer[1], "the first request was taken without a login"
     last = guarded.members[-1]
     wait_for("the second member", last.is_ready)
     get = ["ctl", "--endpoints", f"{last.host}:2379", "get", max(keys)]

@@ -46,6 +46,18 @@ pub struct RestoreFrom {
     pub cluster_id: Option<String>,
 }
 
+/// In the data directory of `holdfast run`: what the member remembers, in JSON.
+#[doc(hidden)]
+pub const RUN_RECORD_FILE: &str = "holdfast-run.json";
+
+/// Whether this agent's member has yet to check that it has not started on old data.
+pub(crate) fn is_start_unchecked() -> bool {
+    let path = std::env::var_os(super::RUN_DATA_DIR).map(PathBuf::from);
+    let bytes = path.and_then(|path| std::fs::read(path.join(RUN_RECORD_FILE)).ok());
+    let record = bytes.and_then(|bytes| serde_json::from_slice::<serde_json::Value>(&bytes).ok());
+    record.is_some_and(|record| record["unchecked"].is_object())
+}
+
 impl RunConfig {
     pub(super) fn check(&self) -> Result<(), (&'static str, String)> {
         if self.installation.as_ref().is_some_and(|name| !(1..=255).contains(&name.len())) {

@@ -54,6 +54,12 @@ impl FailedMember {
         self.dissent().is_some()
     }
 
+    /// Whether a vote has found other data on it than on most members.
+    #[doc(hidden)]
+    pub fn has_diverged(&self) -> bool {
+        self.dissent() > Some(Dissent::Silent)
+    }
+
     /// Whether it is outvoted, but may have writes that the majority has lost.
     pub(crate) fn may_be_ahead(&self) -> bool {
         self.dissent().is_some_and(|dissent| dissent != Dissent::NotAhead)

@@ -18,7 +18,7 @@ use holdfast_restore::text;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::format::hex;
-use holdfast_vault::log::Log;
+use holdfast_vault::log::{Log, Place};
 use holdfast_vault::proto::{Lineage, LogEpoch};
 use holdfast_vault::{Vault, status};
 use std::time::{Duration, Instant};
@@ -194,6 +194,18 @@ pub(super) async fn evidence(
     watch(vault, proof, |silence| (silence <= log.overdue()).then(|| time(silence))).await
 }
 
+/// The same for `holdfast run`.
+///
+/// # Errors
+/// The store or the key service has failed.
+#[doc(hidden)]
+pub async fn evidence_of_any_cluster(
+    config: &Config,
+    vault: &mut Vault,
+) -> Result<Option<String>, ChainError> {
+    evidence(config, vault, Proof::ClockOrPace).await
+}
+
 /// The same for a cluster that is written to all the time, as that of Kubernetes is. It waits only
 /// if the last object is a few seconds old.
 ///
@@ -224,8 +236,14 @@ async fn watch(
     let last = last.filter(|last| last.position.epoch == epoch.epoch);
     let (mut number, last_ms) =
         last.map_or((0, epoch.begun_ms), |last| (last.position.number, last.message.sealed_ms));
-    let mut signs = Signs::new(proof, last_ms, SystemClock.now_ms());
-    let silence = silence(vault, (epoch.epoch, number), last_ms).await;
+    // The store's clock is the second witness, since that of either agent may be wrong.
+    let by_store = store_times(vault, (epoch.epoch, number), last_ms);
+    let by_store = tokio::time::timeout(CLOCK_TIMEOUT, by_store).await.ok().flatten();
+    let now_ms = SystemClock.now_ms();
+    let (stored_ms, store_ms) = by_store.unwrap_or((last_ms, now_ms));
+    let silence_ms = now_ms.saturating_sub(last_ms).min(store_ms.saturating_sub(stored_ms));
+    let silence = Duration::from_millis(silence_ms.try_into().unwrap_or(0));
+    let mut signs = Signs::new(proof, last_ms, now_ms.min(store_ms));
     let Some(mut watch) = time(silence) else { return Ok(None) };
     tracing::info!(
         seconds = watch.as_secs(),
@@ -266,18 +284,12 @@ async fn watch(
     Ok(None)
 }
 
-/// The age of the log's last object, which its writer has sealed at `sealed_ms`. The store's clock
-/// must confirm it, since that of either agent may be wrong.
-async fn silence(vault: &Vault, (epoch, number): (u64, u64), sealed_ms: i64) -> Duration {
+/// When an object was stored, and the present time, by the store's clock. For an object that has no
+/// name of its own, `sealed_ms` counts.
+async fn store_times(vault: &Vault, (epoch, number): Place, sealed_ms: i64) -> Option<(i64, i64)> {
     let access = vault.access();
-    let by_store = async {
-        let stored = access.store().head(&access.names().log(epoch, number)).await;
-        let stored_ms = stored.map_or(sealed_ms, |object| object.modified_ms);
-        Some(access.store_time_ms().await?.saturating_sub(stored_ms))
-    };
-    let by_store = tokio::time::timeout(CLOCK_TIMEOUT, by_store).await.ok().flatten();
-    let age_ms = SystemClock.now_ms().saturating_sub(sealed_ms).min(by_store.unwrap_or(i64::MAX));
-    Duration::from_millis(age_ms.try_into().unwrap_or(0))
+    let stored = access.store().head(&access.names().log(epoch, number)).await;
+    Some((stored.map_or(sealed_ms, |object| object.modified_ms), access.store_time_ms().await?))
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! Tells a living writer of the log from one whose spool only runs empty. No input or output
 //! happens here.
 //!
-//! An object that is new by this machine's clock shows life at once, but the clocks may differ. The
-//! pace needs no common clock: a living writer's objects arrive as fast as its time passes, and
-//! those of a spool arrive faster.
+//! An object that is new by this machine's or the store's clock shows life at once, but the writer's
+//! clock may differ. The pace needs no common clock: a living writer's objects arrive exactly as
+//! fast as its time passes, and those of a backlog do so only by chance.
 
 use holdfast_policies::duration::millis;
 use holdfast_vault::proto::LogObject;
@@ -13,9 +13,6 @@ use std::time::Duration;
 pub(super) const DELAY: Duration = Duration::from_secs(2);
 /// The longest time between two looks at the log.
 pub(super) const LONGEST_PAUSE: Duration = Duration::from_secs(5);
-/// How long a writer must keep its pace. A spool that is half as fast again gains more in this time
-/// than a pause and a delay explain.
-const PACE_TIME: Duration = Duration::from_secs(15);
 /// How far the writer's clock may be behind for an object to be new.
 const SKEW_MS: i64 = 10_000;
 
@@ -28,12 +25,20 @@ pub(super) enum Proof {
     Pace,
 }
 
+impl Proof {
+    /// How long the writer must keep its pace. If the clocks call its objects late, that must rule
+    /// out a spool that runs empty only a little faster or slower.
+    fn pace_time(self) -> Duration {
+        Duration::from_secs(if self == Proof::Pace { 15 } else { 120 })
+    }
+}
+
 /// One watch of the log.
 pub(super) struct Signs {
     proof: Proof,
     /// When the last object before the watch was sealed, by the writer's clock.
     last_ms: i64,
-    /// When the watch began, by this machine's clock.
+    /// When the watch began, by the earlier of this machine's clock and the store's.
     began_ms: i64,
     /// The object since which the writer keeps its pace: when it was seen, and its time.
     paced_since: Option<(Duration, i64)>,
@@ -56,11 +61,12 @@ impl Signs {
     fn keeps_pace(&mut self, complete_ms: i64, seen: Duration) -> bool {
         let (since, from_ms) = *self.paced_since.get_or_insert((seen, complete_ms));
         let passed = seen.saturating_sub(since);
-        if complete_ms.saturating_sub(from_ms) > millis(passed + LONGEST_PAUSE + DELAY) {
+        let gained_ms = complete_ms.saturating_sub(from_ms).saturating_sub(millis(passed));
+        if gained_ms.saturating_abs() > millis(LONGEST_PAUSE + DELAY) {
             self.paced_since = Some((seen, complete_ms));
             return false;
         }
-        passed >= PACE_TIME
+        passed >= self.proof.pace_time()
     }
 }
 
@@ -89,7 +95,7 @@ mod tests {
         fn a_living_writer_is_seen_whatever_its_clock_says(
             skew_ms in -600_000..600_000_i64,
             every_ms in 1000..60_000_i64,
-            delays_ms in vec(0..7000_i64, 30),
+            delays_ms in vec(0..7000_i64, 140),
         ) {
             for proof in [Proof::ClockOrPace, Proof::Pace] {
                 let objects = (1..).zip(&delays_ms).map(|(number, delay_ms)| {
@@ -112,6 +118,16 @@ mod tests {
             prop_assert!(!lives(Proof::Pace, last_ms, objects.clone()));
             prop_assert_eq!(lives(Proof::ClockOrPace, last_ms, objects), skew_ms > 0);
         }
+    }
+
+    #[test]
+    fn neither_a_slow_spool_nor_a_writer_that_catches_up_keeps_the_pace() {
+        let last_ms = NOW_MS - 3_600_000;
+        let objects = |step_ms: i64| (1..1000).map(move |n| (last_ms + n * step_ms, n * 1000));
+        for step_ms in [0, 500, 900, 1100] {
+            assert!(!lives(Proof::ClockOrPace, last_ms, objects(step_ms)), "{step_ms}");
+        }
+        assert!(!lives(Proof::Pace, last_ms, objects(0)));
     }
 
     #[test]

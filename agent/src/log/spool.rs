@@ -1,12 +1,16 @@
 //! Sealed log objects on their way to the store: one file each, named `<epoch>-<number>`.
 //!
 //! The files outlast the process. If one cannot be written, its object waits in memory and the
-//! spool counts as full, so a full disk does not stop the log while the store works.
+//! spool counts as full, so a full disk does not stop the log while the store works. The same holds
+//! if it would take the room that the member of `holdfast run` needs.
 //!
 //! The newest stored objects can stay in memory. A replica that is behind them when the store goes
 //! away could get them nowhere else, and the log after a hole is of no use to it.
 
+use crate::care::needed_room;
 use bytes::Bytes;
+use holdfast_core::datadir::db_path;
+use holdfast_core::disk::free_bytes;
 use holdfast_vault::format::{Header, MAX_LOG_BYTES, ObjectName, has_sound_trailer};
 use holdfast_vault::log::{Place, SealedLog};
 use holdfast_vault::ownership::{create_private_folders, replace_file};
@@ -14,6 +18,7 @@ use holdfast_vault::proto::{LogEpoch, ObjectKind};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use tokio::sync::watch;
 
@@ -45,6 +50,8 @@ struct Queue {
 pub(crate) struct LogSpool {
     folder: PathBuf,
     limit: u64,
+    /// etcd's database, if that is on the same disk.
+    database: Option<PathBuf>,
     queue: watch::Sender<Queue>,
 }
 
@@ -79,11 +86,26 @@ impl LogSpool {
     /// Finds what earlier processes have left.
     pub(super) fn open(folder: &Path, limit: u64) -> io::Result<LogSpool> {
         create_private_folders(folder)?;
-        let spool = LogSpool { folder: folder.to_owned(), limit, queue: watch::Sender::default() };
+        let (database, queue) = Default::default();
+        let spool = LogSpool { folder: folder.to_owned(), limit, database, queue };
         for (place, size) in list(folder)? {
             spool.insert(place, Waiting { size, ..Waiting::default() });
         }
         Ok(spool)
+    }
+
+    /// Leaves room for the member with this data directory, if they share a disk.
+    pub(super) fn beside(mut self, data_dir: Option<&Path>) -> LogSpool {
+        let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
+        self.database = data_dir.filter(|path| device(path) == device(&self.folder)).map(db_path);
+        self
+    }
+
+    fn crowds_member(&self) -> bool {
+        self.database.as_ref().is_some_and(|database| {
+            let needed = needed_room(fs::metadata(database).map_or(0, |file| file.len()));
+            free_bytes(&self.folder).is_some_and(|free| free < needed)
+        })
     }
 
     /// After a rollback, another writer may have begun an epoch under the number of a spooled one.
@@ -126,11 +148,13 @@ impl LogSpool {
     pub(super) fn push(&self, sealed: SealedLog, complete_ms: i64) -> Place {
         let SealedLog { position, bytes } = sealed;
         let (place, size) = ((position.epoch, position.number), bytes.len() as u64);
-        let in_memory = replace_file(&self.path(place), &bytes).err().map(|error| {
-            tracing::warn!(%error, "Cannot write to the revision log's spool.");
-
-            bytes
-        });
+        let is_written = !self.crowds_member()
+            && replace_file(&self.path(place), &bytes)
+                .inspect_err(
+                    |error| tracing::warn!(%error, "Cannot write to the revision log's spool."),
+                )
+                .is_ok();
+        let in_memory = (!is_written).then_some(bytes);
         self.insert(
             place,
             Waiting { end: Some((position.through_revision, complete_ms)), size, in_memory },
@@ -234,6 +258,21 @@ mod tests {
         assert_eq!((spool.read(first), spool.read(second)), (Some(OBJECT.into()), None));
         spool.remove(first);
         assert_eq!(spool.has_room().now_or_never(), Some(()));
+    }
+
+    #[test]
+    fn the_member_keeps_the_room_for_a_copy_of_its_database() {
+        let folder = tempfile::tempdir().unwrap();
+        let spool = LogSpool::open(folder.path(), u64::MAX).unwrap().beside(Some(folder.path()));
+        let database = db_path(folder.path());
+        fs::create_dir_all(database.parent().unwrap()).unwrap();
+        assert!(!spool.crowds_member());
+        let free = free_bytes(folder.path()).unwrap();
+        File::create(database).unwrap().set_len(free * 2).unwrap();
+        let position = holdfast_vault::proto::LogPosition::default();
+        let place = spool.push(SealedLog { position, bytes: OBJECT.into() }, 0);
+        assert!(spool.read(place).is_some() && !spool.path(place).exists());
+        assert_eq!(spool.has_room().now_or_never(), None);
     }
 
     #[test]

@@ -22,11 +22,7 @@ impl Round<'_> {
         status: &MemberStatus,
         reason: &str,
     ) -> Result<bool, RoundError> {
-        if let Some(claim) = vault.head().claim.as_ref().filter(|_| !self.takes_over)
-            && claim.etcd_cluster_id != status.cluster_id
-        {
-            return Err(RoundError::Claimed(claim.installation.clone()));
-        }
+        self.check_claim(vault, status, reason)?;
         let (head, refused) =
             (vault.head().lineage.clone().unwrap_or_default(), mark(vault, status));
         let has_log = self.config.revision_log.is_some();
@@ -41,6 +37,24 @@ impl Round<'_> {
                 Err(RoundError::StillWritten { evidence, reason: reason.into(), refused })
             }
             None => Ok(rule == Rule::Confirm),
+        }
+    }
+
+    /// Under `holdfast run`, only a recovery or a person begins a lineage.
+    pub(super) fn check_claim(
+        &self,
+        vault: &Vault,
+        status: &MemberStatus,
+        reason: &str,
+    ) -> Result<(), RoundError> {
+        match vault.head().claim.as_ref().filter(|_| !self.takes_over) {
+            None => Ok(()),
+            Some(claim) if claim.etcd_cluster_id != status.cluster_id => {
+                Err(RoundError::Claimed(claim.installation.clone()))
+            }
+            Some(_) => Err(RoundError::Unrelated {
+                reason: format!("{reason}, and no recovery of `holdfast run` explains that"),
+            }),
         }
     }
 

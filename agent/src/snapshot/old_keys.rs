@@ -39,7 +39,9 @@ impl Round<'_> {
         taken: &MemberSnapshot,
     ) -> Result<Option<String>, RoundError> {
         let stored = vault.newest_facts().await?;
-        if vault.relief_of().is_some() || stored.etcd_cluster_id != taken.choice.status.cluster_id {
+        // The facts of a damaged snapshot are empty.
+        let is_other = ![0, taken.choice.status.cluster_id].contains(&stored.etcd_cluster_id);
+        if vault.relief_of().is_some() || is_other {
             return Ok(None);
         }
         let (started_ms, now) = (self.started_ms(taken).await, taken.content.source().facts());
@@ -58,7 +60,7 @@ impl Round<'_> {
                     "it is not known whether etcd has lost writes: it may have restarted, has \
                      compacted revision {}, and cannot be compared with the vault: {reason}. Check \
                      that no member has started on an old disk",
-                    stored.revision
+                    vault.chain().catalogue().latest().map_or(0, |latest| latest.revision)
                 )),
                 Compared::Equal | Compared::Unknown(_) => {}
             }

@@ -7,6 +7,7 @@ use super::old_keys::compacted_end;
 use super::recognition::Recognition;
 use super::take::Content;
 use super::{MemberSnapshot, Round, RoundError, RoundReport, Stored};
+use crate::config::is_start_unchecked;
 use crate::etcd::contested::{self, Side, Verdict};
 use crate::etcd::voters::Voters;
 use crate::etcd::{failures, v2};
@@ -56,7 +57,9 @@ impl Round<'_> {
         } else if has(Side::Streamed) {
             self.check_majority(vault, taken).await?;
             // Within a lineage a record never changes.
-            let new_lineage = Some("most members have another version of a record".to_owned());
+            let reason = "most members have another version of a record";
+            self.check_claim(vault, &taken.choice.status, reason)?;
+            let new_lineage = Some(reason.to_owned());
             let options = SnapshotOptions { new_lineage, ..options };
             let outcome = vault.snapshot(taken.content.source(), &options).await?;
             (entry, summary) = committed_entry(vault, &taken.choice, outcome)?;
@@ -112,6 +115,11 @@ impl Round<'_> {
         let (before, end) = (vault.head().lineage.clone(), compacted_end(vault, taken).await?);
         let mut differs = None;
         if end.is_some() {
+            // This snapshot would hide the state that the member has to compare its start with.
+            if !self.takes_over && vault.relief_of().is_none() && is_start_unchecked() {
+                let reason = "the member has yet to compare its start with the vault".to_owned();
+                return Ok(Outcome::Late { reason });
+            }
             self.check_hidden_loss(vault, taken).await?;
             if options.left_log.is_none() {
                 differs = self.compare_old_keys(vault, taken).await?;

@@ -1,8 +1,8 @@
 //! The answer to `holdfast member status`.
 
 use crate::context::Context;
-use crate::decide::View;
-use crate::state::{Disk, MemberState, Server};
+use crate::decide::{DIVERGED, View};
+use crate::state::{Comparison, Disk, MemberState, Server};
 use crate::status::Phase;
 use crate::volume;
 use holdfast_core::ids;
@@ -46,6 +46,7 @@ impl Line {
             Disk::Empty => "none",
             Disk::Holds(data) if data.damage.is_some() => "damaged",
             Disk::Holds(_) if member.record.is_retired => "retired",
+            Disk::Holds(_) if member.activity.contains(DIVERGED) => "differs",
             Disk::Holds(_) => "sound",
         };
         // The activity is that of its last survey, but the quorum was asked just now.
@@ -64,18 +65,26 @@ impl Line {
 }
 
 impl Report {
-    pub(super) fn of(context: &Context, view: &View) -> Report {
+    pub(super) async fn of(context: &Context, view: &View) -> Report {
         let (own, current) = (&view.own, context.status.get());
         let mut members = Vec::from_iter(view.members().map(Line::of));
         members.extend(view.others.iter().filter_map(|(name, answer)| {
-            let activity = format!("gives no answer: {}", answer.as_ref().err()?);
+            let activity = format!("gives no answer: {}", answer.as_ref().err()?.reason);
             Some(Line { name: name.clone(), data: "unknown".to_owned(), revision: None, activity })
         }));
         members.sort_by(|one, other| one.name.cmp(&other.name));
-        let alarms = current.server.iter().flat_map(|server| server.alarms());
-        let mut alarms = Vec::from_iter(alarms.map(|alarm| {
-            format!("{} on member {:x}", alarm.alarm().as_str_name(), alarm.member_id)
-        }));
+        let mut alarms = match &current.server {
+            Some(server) => server.alarms(&context.settings).await,
+            None => Vec::new(),
+        };
+        if !own.compared.values().any(|result| *result == Comparison::Equal) {
+            alarms.extend(own.compared.values().find_map(|result| match result {
+                Comparison::Impossible(reason) => {
+                    Some(format!("its data was not compared with another member's: {reason}"))
+                }
+                _ => None,
+            }));
+        }
         alarms.extend(current.agent_failure.clone());
         let (recovery, is_retired) = (own.record.last_recovery.as_ref(), own.record.is_retired);
         Report {

@@ -1,7 +1,7 @@
 //! The decision without a quorum. [`choice`] chooses between the survivors and the vault; this
 //! adds who must have answered, whose vault it is, and who acts.
 
-use super::{IF_DAMAGED, Seeding, Step, VaultState, View, wrong_volume};
+use super::{IF_DAMAGED, Seeding, Step, VaultState, View, floor, wrong_volume};
 use crate::state::{Disk, MemberState, Server, Source};
 use holdfast_policies::choice::{self, Candidate, Holder, Position, Quality};
 use std::cmp::Reverse;
@@ -67,6 +67,7 @@ fn seeding(view: &View) -> Checked<Seeding> {
         source,
         is_chosen: chosen.is_some(),
         has_lost_members: order.is_some_and(|(_, order)| !order.lost.is_empty()),
+        is_stranger: !remembers(view, vault),
         keeps_unconfirmed: own.is_some_and(|own| own.keeps_unconfirmed(&candidates(view, vault))),
         vault: (vault.lineage.clone(), vault.revision),
         highest_revision: revisions.max().unwrap_or(0),
@@ -74,11 +75,12 @@ fn seeding(view: &View) -> Checked<Seeding> {
     })
 }
 
-/// Raft needs no help while most voters have their data. The member that has applied most knows
+/// Raft needs no help while most voters have current data. The member that has applied most knows
 /// best who they are.
 fn check_quorum_is_lost(view: &View) -> Checked {
     let usable = Vec::from_iter(view.members().filter_map(|member| {
-        Some((member, member.usable().filter(|_| member.other_owner().is_none())?))
+        let data = member.usable().filter(|_| member.other_owner().is_none())?;
+        floor::may_vote(view, member, data).then_some((member, data))
     }));
     if let Some((member, _)) = usable.iter().find(|(member, _)| member.server == Server::Stopped) {
         return wait(format!("{} to start", member.name));
@@ -100,7 +102,7 @@ fn check_quorum_is_lost(view: &View) -> Checked {
 }
 
 fn check_all_answer(view: &View, lost: &[String]) -> Checked {
-    let (mut names, mut details) = (Vec::new(), Vec::new());
+    let (mut names, mut details, mut is_listening) = (Vec::new(), Vec::new(), false);
     for name in view.roster().into_keys().filter(|name| **name != view.own.name) {
         let reason = match view.others.get(name) {
             // Its server may be starting, whatever a person has said.
@@ -109,7 +111,10 @@ fn check_all_answer(view: &View, lost: &[String]) -> Checked {
             }
             Some(Ok(_)) => continue,
             _ if lost.contains(name) => continue,
-            Some(Err(reason)) => reason,
+            Some(Err(silence)) => {
+                is_listening |= silence.is_listening;
+                &silence.reason
+            }
             None => "it was not asked",
         };
         names.push(name.as_str());
@@ -117,6 +122,13 @@ fn check_all_answer(view: &View, lost: &[String]) -> Checked {
     }
     if names.is_empty() {
         return Ok(());
+    }
+    if is_listening {
+        return wait(format!(
+            "an answer from {}. An address accepts connections, so a member may run there; check \
+             its process and its certificates",
+            details.join(", ")
+        ));
     }
     wait(format!(
         "an answer from {}. Only if they will never start with their data again, run `holdfast \
@@ -126,13 +138,18 @@ fn check_all_answer(view: &View, lost: &[String]) -> Checked {
     ))
 }
 
+/// Whether a volume has been in the vault's cluster.
+fn remembers(view: &View, vault: &VaultState) -> bool {
+    view.members().any(|member| {
+        member.record.cluster_id == vault.cluster_id
+            || member.data().is_some_and(|data| data.cluster_id == vault.cluster_id)
+    })
+}
+
 /// The volumes and the vault must belong to this installation, and to each other.
 fn check_ownership(view: &View, vault: &VaultState) -> Checked {
     view.members().find_map(wrong_volume).map_or(Ok(()), Err)?;
-    let is_known = view.members().any(|member| {
-        member.record.cluster_id == vault.cluster_id
-            || member.data().is_some_and(|data| data.cluster_id == vault.cluster_id)
-    });
+    let is_known = remembers(view, vault);
     let owner = match &vault.installation {
         Some(name) if *name != view.own.installation => Some(format!("the installation {name}")),
         None if vault.has_data && !is_known => Some("another cluster".to_owned()),

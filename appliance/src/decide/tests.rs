@@ -33,7 +33,7 @@ fn promised() -> View {
         ..VaultState::default()
     };
     let others = others.map(|state| (state.name.clone(), Ok(state))).into();
-    View { own, others, vault: Some(Ok(vault)), asks_first: false }
+    View { own, others, vault: Some(Ok(vault)), history: None, asks_first: false }
 }
 
 fn holds(cluster_id: u64, revision: i64) -> Disk {
@@ -76,6 +76,15 @@ fn volumes_and_vault_must_belong_together() {
 #[test]
 fn a_member_that_only_the_vault_names_must_answer() {
     check("--lost m4", |_, vault| vault.members = [("m4".to_owned(), String::new())].into());
+}
+
+#[test]
+fn an_address_that_accepts_connections_is_not_offered_as_lost() {
+    for is_listening in [false, true] {
+        let mut view = promised();
+        view.others.insert("m1".to_owned(), Err(Silence { is_listening, ..Silence::default() }));
+        assert_eq!(format!("{:?}", decide(&view)).contains("--lost m1"), !is_listening);
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! All that a member's decision depends on.
 
-use crate::state::{Data, MemberState, Order, Roster, Server};
+use crate::state::{Data, MemberState, Order, Position, Roster, Server};
 use holdfast_policies::choice::Candidate;
 use std::collections::BTreeMap;
 
@@ -10,11 +10,34 @@ use std::collections::BTreeMap;
 pub(crate) struct View {
     pub(crate) own: MemberState,
     /// The answer of each other member, or why there is none.
-    pub(crate) others: BTreeMap<String, Result<MemberState, String>>,
+    pub(crate) others: BTreeMap<String, Result<MemberState, Silence>>,
     /// `None`: it was not read.
     pub(crate) vault: Option<Result<VaultState, String>>,
+    /// How its running server relates to the vault; `None`: that is not known.
+    pub(crate) history: Option<History>,
     /// `recovery: ask`.
     pub(crate) asks_first: bool,
+}
+
+/// Why a member has given no answer.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Silence {
+    pub(crate) reason: String,
+    /// Whether its address accepts connections, so that its server may run.
+    pub(crate) is_listening: bool,
+}
+
+/// How a member that serves relates to the vault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum History {
+    /// It has the vault's last records, or the vault has nothing of its cluster.
+    Continues,
+    /// It lacks them, or has others.
+    Differs,
+    /// It has compacted the vault's last revision, which is this one.
+    Compacted(i64),
+    /// A recovery has replaced its cluster.
+    Replaced,
 }
 
 /// What the vault holds.
@@ -40,6 +63,12 @@ pub(crate) struct VaultState {
     pub(crate) installation: Option<String>,
     pub(crate) replaced_ids: Vec<u64>,
     pub(crate) members: Roster,
+}
+
+impl VaultState {
+    pub(crate) fn position(&self) -> Position {
+        Position { revision: self.revision, index: self.raft_index }
+    }
 }
 
 impl View {

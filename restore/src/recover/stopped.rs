@@ -10,10 +10,12 @@ use holdfast_core::database::{DatabaseFacts, KeyFacts};
 use holdfast_core::datadir;
 use holdfast_core::disk::FileSystem;
 use holdfast_core::membership::Member;
-use holdfast_core::meta::Meta;
+use holdfast_core::meta::{CompactionMarks, Meta};
 use holdfast_policies::choice::{Candidate, Holder, Position, Quality};
 
 pub use super::local::make_room;
+#[doc(hidden)]
+pub use super::root_user::enable_authentication;
 use super::{RecoverError, failed, local, survivor};
 use crate::database::rebuild::{Rebuild, RebuildSpec};
 use crate::read::fetch::blocking;
@@ -136,6 +138,12 @@ impl StoppedMember {
     pub fn members_and_index(&self) -> (Vec<Member>, u64) {
         let facts = DatabaseFacts::of(&self.confirmed.small, KeyFacts::default());
         facts.map(|facts| (facts.members, facts.meta.consistent_index)).unwrap_or_default()
+    }
+
+    /// The revision up to which it has compacted its history.
+    #[doc(hidden)]
+    pub fn compact_revision(&self) -> i64 {
+        CompactionMarks::read(&self.confirmed.small).map_or(0, |marks| marks.effective())
     }
 
     /// What it offers to the choice of a state.

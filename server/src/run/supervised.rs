@@ -60,6 +60,23 @@ pub(super) fn with_pages(
     })
 }
 
+/// Answers with the same page of the server at `url`.
+fn forward(client: PeerClient, url: String) -> Handler {
+    handler(move |request| {
+        let (client, url, uri) = (client.clone(), url.clone(), request.uri().clone());
+        async move {
+            let path = uri.path_and_query().map_or("/", |path| path.as_str());
+            match client.call(&url, &Call { path, ..Call::default() }).await {
+                Ok(mut response) => {
+                    response.headers_mut().remove(http::header::TRANSFER_ENCODING);
+                    response.map(crate::http::body)
+                }
+                Err(why) => error(StatusCode::SERVICE_UNAVAILABLE, &format!("etcd: {why}")),
+            }
+        }
+    })
+}
+
 /// Runs a member with these flags. Returns `true` if `stop` has ended it, and `false` if it was
 /// removed from its cluster.
 ///
@@ -100,6 +117,20 @@ impl Standby {
         config: &Config,
         supervisor: &Arc<dyn Supervisor>,
     ) -> Result<Standby, ListenError> {
+        Standby::with_metrics(config, supervisor, None).await
+    }
+
+    /// The same beside a server that runs as another program. The metrics port passes its other
+    /// requests on to that server's `metrics_url`.
+    ///
+    /// # Errors
+    /// See [`ListenError`].
+    #[doc(hidden)]
+    pub async fn with_metrics(
+        config: &Config,
+        supervisor: &Arc<dyn Supervisor>,
+        metrics_url: Option<String>,
+    ) -> Result<Standby, ListenError> {
         let logger = Logger::new(Level::Warn, Format::Json, vec![Output::stderr()]);
         let mut config = config.clone();
         make_certificates(&mut config, &logger)?;
@@ -107,8 +138,9 @@ impl Standby {
         config.listen_client_http_urls.clear();
         let rest =
             handler(async |_| error(StatusCode::SERVICE_UNAVAILABLE, "the member is starting"));
-        let [peers, metrics] = [Port::Peer, Port::Metrics]
-            .map(|port| with_pages(rest.clone(), Some(supervisor), port));
+        let other = metrics_url.map(|url| forward(PeerClient::new(&config), url));
+        let peers = with_pages(rest.clone(), Some(supervisor), Port::Peer);
+        let metrics = with_pages(other.unwrap_or(rest.clone()), Some(supervisor), Port::Metrics);
         let mut running = Listeners::bind(&config, &logger).await?.serve(&config, &peers, &logger);
         running.serve_metrics(&Handlers { grpc: rest.clone(), pages: rest, metrics });
         Ok(Standby { running, config })

@@ -1,10 +1,11 @@
 //! Takes a member's surveys and steps in the model, one read or write at a time, and checks what
 //! must always hold.
 
-use super::world::{Cluster, Flaw, World};
+use super::raft::{Change, Log, values};
+use super::world::{Flaw, SITE, World};
 use crate::decide::tests::member;
-use crate::decide::{Joining, Seeding, Step, VaultState, View, decide};
-use crate::state::{Data, Disk, Peer, Promise, Record, Server, Source};
+use crate::decide::{History, Joining, Seeding, Silence, Step, VaultState, View, decide};
+use crate::state::{Comparison, Data, Disk, Peer, Promise, Record, Server, Source, Unchecked};
 use std::collections::BTreeMap;
 
 /// What a member's process does next.
@@ -15,26 +16,33 @@ pub(super) enum Progress {
     Surveying(Box<View>),
     Decided(Step),
     /// It replaces its files, then writes its record, and then starts the learner if it has one.
-    Replacing(Disk, Record, Option<Data>),
+    Replacing(Disk, Log, Record, Option<Data>),
     Recording(Record, Option<Data>),
     Learning(Data),
 }
 
 impl World {
     pub(super) fn advance(&mut self, index: usize) -> Result<(), String> {
+        if !std::mem::replace(&mut self.nodes[index].is_up, true) {
+            self.nodes[index].state.process_id = self.new_id();
+            self.nodes[index].owed = Some((self.vault.cluster_id, values(&self.stored, false)));
+        }
         let node = &mut self.nodes[index];
-        node.is_up = true;
         self.nodes[index].progress = match std::mem::take(&mut node.progress) {
             Progress::Idle => {
                 self.promote(index);
                 self.keep_claim(index);
-                let (own, others) = (self.answer(index), BTreeMap::new());
-                Progress::Surveying(View { own, others, vault: None, asks_first: false }.into())
+                self.check_history(index);
+                let (own, others, history) =
+                    (self.answer(index), BTreeMap::new(), self.nodes[index].history);
+                Progress::Surveying(
+                    View { own, others, vault: None, history, asks_first: false }.into(),
+                )
             }
             Progress::Surveying(view) => self.survey(index, view),
             Progress::Decided(step) => self.take(index, step)?,
-            Progress::Replacing(disk, record, learner) => {
-                (node.state.disk, node.state.compared_with) = (disk, None);
+            Progress::Replacing(disk, log, record, learner) => {
+                (node.state.disk, node.log, node.state.compared_with) = (disk, log, None);
                 Progress::Recording(record, learner)
             }
             Progress::Recording(record, learner) => {
@@ -42,35 +50,71 @@ impl World {
                 learner.map_or(Progress::Idle, Progress::Learning)
             }
             Progress::Learning(data) => {
-                let state = &mut node.state;
-                (state.disk, state.server, state.is_joining) =
-                    (Disk::Holds(data), Server::Running, true);
+                (node.state.disk, node.state.is_joining) = (Disk::Holds(data), true);
+                self.start(index);
                 Progress::Idle
             }
         };
-        // Even while the vault's cluster is down, no other one may take a write.
-        match (0..self.nodes.len())
-            .filter_map(|index| self.follows(index))
-            .find(|id| *id != self.vault.cluster_id && Some(*id) != self.mistaken_id)
-        {
-            Some(id) => {
-                Err(format!("two clusters: {id} takes writes beside {}", self.vault.cluster_id))
+        self.check_one_cluster()
+    }
+
+    /// Even while the vault's cluster is down, no other one may take a write. Old volumes may, until
+    /// the store answers.
+    fn check_one_cluster(&self) -> Result<(), String> {
+        for (index, node) in self.nodes.iter().enumerate() {
+            let Some(id) = self.follows(index).filter(|id| *id != self.vault.cluster_id) else {
+                continue;
+            };
+            let mut quorum = self.nodes.iter().filter(|other| other.leader == node.leader);
+            let is_unchecked = quorum.any(|other| other.state.record.unchecked.is_some());
+            if !(self.given_up.contains(&id) || is_unchecked && self.has_had("set back")) {
+                return Err(format!(
+                    "two clusters: {id} takes writes beside {}",
+                    self.vault.cluster_id
+                ));
             }
-            None => Ok(()),
         }
+        Ok(())
+    }
+
+    /// For a moment at which every member has had the time to ask the others.
+    pub(super) fn check_ready_members(&mut self) -> Result<(), String> {
+        let mut ready = self.in_use();
+        ready.retain(|index| self.nodes[*index].state.is_ready && self.follows(*index).is_some());
+        for (one, other) in
+            ready.iter().flat_map(|one| ready.iter().map(move |other| (*one, *other)))
+        {
+            if self.is_near(one, other) && self.keys(one) != self.keys(other) {
+                return Err(format!("ready members differ: {one} and {other}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// A start counts as checked from now on.
+    fn check_floor(&mut self, index: usize) -> Result<(), String> {
+        let (keys, node) = (self.keys(index), &self.nodes[index]);
+        match (&node.owed, node.state.data()) {
+            (Some((id, owed)), Some(data)) if *id == data.cluster_id && !keys.starts_with(owed) => {
+                Err(format!("old data serves: {index} has {keys:?}, and the vault had {owed:?}"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn find(&self, index: usize, name: &str) -> Option<usize> {
+        let other = self.site(index).find(|other| self.nodes[*other].state.name == name)?;
+        (self.nodes[other].is_up && self.is_near(index, other)).then_some(other)
     }
 
     fn survey(&mut self, index: usize, mut view: Box<View>) -> Progress {
         if let Some(name) = view.unasked().into_keys().next() {
-            let other = self.nodes.iter().position(|node| node.state.name == name).unwrap();
-            let mut answer = if self.nodes[other].is_up
-                && self.nodes[other].partition == self.nodes[index].partition
-            {
-                Ok(self.answer(other))
-            } else if self.flaw == Some(Flaw::SilenceIsEmptiness) {
-                Ok(member(other, 0..self.size, "own"))
-            } else {
-                Err(String::new())
+            let mut answer = match self.find(index, &name) {
+                Some(other) => Ok(self.answer(other)),
+                None if self.flaw == Some(Flaw::SilenceIsEmptiness) => {
+                    Ok(member(name[1..].parse().unwrap(), 0..self.size, "own"))
+                }
+                None => Err(Silence::default()),
             };
             if let (Ok(state), Some(promise)) = (&mut answer, &view.own.record.promise)
                 && (self.flaw == Some(Flaw::NoPromise)
@@ -87,6 +131,9 @@ impl World {
         if step == Step::ReadVault {
             assert!(view.vault.is_none());
             view.vault = Some(node.reaches_store.then(|| self.vault.clone()).ok_or(String::new()));
+            if node.reaches_store && node.state.server == Server::Stopped {
+                node.state.floor = Some((self.vault.cluster_id, self.vault.position()));
+            }
             return Progress::Surveying(view);
         }
         node.is_asking = matches!(step, Step::Ask(_));
@@ -100,27 +147,97 @@ impl World {
     fn take(&mut self, index: usize, step: Step) -> Result<Progress, String> {
         let (nonce, reaches_store) = (self.new_id(), self.nodes[index].reaches_store);
         let state = &mut self.nodes[index].state;
+        if !matches!(step, Step::Checked(_) | Step::CompareWith(_)) {
+            state.is_ready = step == Step::Serve;
+        }
         match step {
-            Step::Wait(text) | Step::Ask(text) => state.activity = text,
-            Step::Start => state.server = Server::Running,
+            Step::Wait(text) => state.activity = text,
+            Step::Ask(text) => (state.activity, state.has_majority) = (text, false),
+            Step::Serve => state.has_majority = true,
+            Step::Start(unchecked) => {
+                self.record_start(index, unchecked.filter(|_| self.flaw != Some(Flaw::NoFloor)))?;
+                self.start(index);
+            }
+            Step::Checked(unchecked) => self.record_start(index, unchecked)?,
+            Step::CompareWith(name) => self.compare_with(index, &name),
             Step::Stop => self.stop(index),
             Step::Retire(_) => state.record = state.retired(None),
             Step::Promise(lineage) => {
                 state.record = state.retired(Some(Promise { lineage, nonce, order: None }));
             }
             Step::Remove(id) => {
-                self.change_members(index, self.vault.cluster_id, |members| {
+                self.change_members(index, None, |members| {
+                    let count = members.len();
                     members.retain(|peer| peer.id != id);
+                    members.len() < count
                 });
             }
             Step::Join(joining) => return Ok(self.join(index, &joining)),
-            Step::Compare if reaches_store => {
-                state.compared_with = Some((self.vault.lineage.clone(), self.vault.revision));
-            }
+            Step::Compare if reaches_store => self.compare_with_vault(index),
             Step::Seed(seeding) if reaches_store => return self.seed(index, &seeding),
-            Step::Compare | Step::Seed(_) | Step::ReadVault | Step::Serve | Step::Idle => {}
+            Step::Compare | Step::Seed(_) | Step::ReadVault | Step::Idle => {}
         }
         Ok(Progress::Idle)
+    }
+
+    fn record_start(&mut self, index: usize, unchecked: Option<Unchecked>) -> Result<(), String> {
+        self.nodes[index].state.record.unchecked = unchecked;
+        if unchecked.is_none() { self.check_floor(index) } else { Ok(()) }
+    }
+
+    fn start(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
+        (node.state.server, node.state.floor) = (Server::Running, None);
+        if let Disk::Holds(data) = &mut node.state.disk {
+            node.log.describe(data, false);
+        }
+        self.elect();
+    }
+
+    fn compare_with(&mut self, index: usize, name: &str) {
+        let Some(other) = self.find(index, name) else { return };
+        if self.follows(index).and(self.follows(other)).is_some() {
+            let is_equal =
+                self.keys(index) == self.keys(other) || self.flaw == Some(Flaw::NoComparison);
+            let result = if is_equal { Comparison::Equal } else { Comparison::Differs };
+            (!is_equal).then(|| self.count("found members that differ"));
+            let process = self.nodes[other].state.process();
+            self.nodes[index].state.compared.insert(process, result);
+        }
+    }
+
+    fn compare_with_vault(&mut self, index: usize) {
+        let (own, stored) = (self.keys(index), values(&self.stored, false));
+        let (state, vault) = (&mut self.nodes[index].state, &self.vault);
+        if let Disk::Holds(data) = &mut state.disk
+            && data.cluster_id == vault.cluster_id
+            && !data.is_partial
+        {
+            data.differs = !own.starts_with(&stored) && !stored.starts_with(&own);
+        }
+        state.compared_with = Some((vault.lineage.clone(), vault.revision));
+    }
+
+    fn check_history(&mut self, index: usize) {
+        let node = &self.nodes[index];
+        if node.state.record.unchecked.is_none() || node.history.is_some() || !node.reaches_store {
+            return;
+        }
+        let (own, keys, vault) = (self.answer(index), self.keys(index), &self.vault);
+        let Some(data) = own.data().filter(|_| own.server == Server::Serving) else { return };
+        let history = match () {
+            () if self.flaw == Some(Flaw::NoLateCheck) => History::Continues,
+            () if vault.replaced_ids.contains(&data.cluster_id) => History::Replaced,
+            () if vault.cluster_id != data.cluster_id => History::Continues,
+            () if !data.applied().reaches(vault.position()) => History::Differs,
+            () if self.compacts && data.revision > vault.revision => {
+                History::Compacted(vault.revision)
+            }
+            () if keys.starts_with(&values(&self.stored, false)) => History::Continues,
+            () => History::Differs,
+        };
+        (history == History::Differs).then(|| self.count("found old data late"));
+        self.nodes[index].history = Some(history);
     }
 
     fn entry(&mut self, index: usize, is_learner: bool) -> Peer {
@@ -130,22 +247,24 @@ impl World {
     }
 
     fn join(&mut self, index: usize, joining: &Joining) -> Progress {
-        let (cluster_id, state) = (joining.cluster_id, &self.nodes[index].state);
+        let (cluster_id, state) = (joining.cluster_id, self.nodes[index].state.clone());
         assert_eq!(state.server, Server::Stopped);
         let record = state.entered(cluster_id, &joining.record.replaced_ids);
+        let record = Record { unchecked: joining.record.unchecked, ..record };
         if joining.keeps_data {
             return Progress::Recording(record, state.data().cloned());
         }
-        let is_refused = self.clusters[&cluster_id]
-            .members
-            .iter()
-            .any(|peer| peer.is_learner || state.is_at(peer));
         let entry = self.entry(index, true);
         let data = Data { cluster_id, member_id: entry.id, ..Data::default() };
-        if is_refused || !self.change_members(index, cluster_id, |members| members.push(entry)) {
+        let is_added = self.change_members(index, Some(cluster_id), |members| {
+            let is_free = !members.iter().any(|peer| peer.is_learner || state.is_at(peer));
+            members.push(entry);
+            is_free
+        });
+        if !is_added {
             return Progress::Idle;
         }
-        Progress::Replacing(Disk::Empty, record, Some(data))
+        Progress::Replacing(Disk::Empty, Log::default(), record, Some(data))
     }
 
     /// The end of a join, which fails without a quorum.
@@ -153,17 +272,18 @@ impl World {
         let is_joining = std::mem::take(&mut self.nodes[index].state.is_joining);
         if let Some(cluster_id) = self.follows(index).filter(|_| is_joining) {
             let id = self.nodes[index].state.data().unwrap().member_id;
-            self.change_members(index, cluster_id, |members| {
+            self.change_members(index, Some(cluster_id), |members| {
                 members.iter_mut().for_each(|peer| peer.is_learner &= peer.id != id);
+                true
             });
             self.count("joined");
         }
     }
 
-    /// The leader, here the first member that follows, ends a cluster that was declared lost.
+    /// The leader ends a cluster that was declared lost.
     fn keep_claim(&mut self, index: usize) {
         if let Some(id) = self.follows(index).filter(|id| self.lost_ids.contains(id))
-            && (0..index).all(|other| self.follows(other) != Some(id))
+            && self.nodes[index].leader == Some(index)
             && self.nodes[index].reaches_store
             && self.flaw != Some(Flaw::LostServesOn)
         {
@@ -171,40 +291,86 @@ impl World {
         }
     }
 
+    /// All writes of a cluster up to the end of these entries.
+    fn history(&self, cluster_id: u64, entries: &[(u64, Change)]) -> Vec<u64> {
+        let inherited = self.inherited.get(&cluster_id).cloned().unwrap_or_default();
+        [inherited, values(entries, true)].concat()
+    }
+
+    /// Whether the vault's cluster shows in it that it lives at the other site.
+    fn lives_elsewhere(&self, index: usize) -> bool {
+        self.site(if index < SITE { SITE } else { 0 }).any(|other| {
+            self.follows(other) == Some(self.vault.cluster_id) && self.nodes[other].reaches_store
+        })
+    }
+
+    /// Nothing that the vault has may be lost. Unless volumes were set back, nor may anything that a
+    /// member of this site has applied.
+    fn check_writes(&self, index: usize, writes: &[u64], reached: i64) -> Result<(), String> {
+        let old = self.vault.cluster_id;
+        let disks = self.nodes[self.site(index)].iter().filter(|node| {
+            let is_counted = |data: &Data| {
+                data.cluster_id == old && (!data.is_partial || data.revision > reached)
+            };
+            node.state.data().is_some_and(is_counted) && !self.has_had("set back")
+        });
+        let mut kept = disks.map(|node| node.log.committed()).chain([&self.stored[..]]);
+        let users = |write: &&u64| **write % 2 == 0 || !self.has_had("set back");
+        match kept.find(|entries| {
+            !self.history(old, entries).iter().filter(users).all(|one| writes.contains(one))
+        }) {
+            Some(entries) => Err(format!("a write is lost, of {entries:?}")),
+            None => Ok(()),
+        }
+    }
+
     fn seed(&mut self, index: usize, seeding: &Seeding) -> Result<Progress, String> {
-        if seeding.vault.0 != self.vault.lineage && self.flaw != Some(Flaw::NoClaim) {
+        if seeding.vault != (self.vault.lineage.clone(), self.vault.revision)
+            && self.flaw != Some(Flaw::NoClaim)
+        {
             self.count("lost the race for the claim");
             return Ok(Progress::Idle);
         }
+        if self.lives_elsewhere(index) {
+            if seeding.is_stranger && self.flaw != Some(Flaw::IdleIsDead) {
+                self.count("refused a twin");
+                return Ok(Progress::Idle);
+            }
+            return Err("a twin takes the vault".to_owned());
+        }
         let (own, old) = (self.nodes[index].state.clone(), self.vault.cluster_id);
+        let log = &self.nodes[index].log;
         let (event, writes) = match (seeding.source, own.data()) {
             (Source::Survivor, Some(data)) if self.flaw != Some(Flaw::NoSurvivor) => {
-                ("continued a survivor", self.history(data.cluster_id, data.applied_index))
+                let entries =
+                    if seeding.keeps_unconfirmed { &log.entries } else { log.committed() };
+                ("continued a survivor", self.history(data.cluster_id, entries))
             }
             (Source::Revision(_), _) => ("went back", Vec::new()),
-            _ if self.vault.has_data => ("restored", self.history(old, self.vault.raft_index)),
+            _ if self.vault.has_data => ("restored", self.history(old, &self.stored)),
             _ => ("founded", Vec::new()),
         };
         self.count(event);
-        let reached = own
-            .data()
-            .filter(|_| seeding.source == Source::Survivor)
-            .map_or(seeding.vault.1, |data| data.revision);
-        let disks = self.nodes.iter().filter_map(|node| node.state.data());
-        let newest = disks
-            .filter(|data| data.cluster_id == old && (!data.is_partial || data.revision > reached))
-            .map(|data| data.applied_index)
-            .fold(self.vault.raft_index, u64::max);
-        if !seeding.is_chosen && !writes.starts_with(&self.history(old, newest)) {
-            return Err(format!("a write is lost: {event}, but index {newest} exists"));
+        if !seeding.is_chosen {
+            let survivor = own.data().filter(|_| seeding.source == Source::Survivor);
+            self.check_writes(
+                index,
+                &writes,
+                survivor.map_or(seeding.vault.1, |data| data.end().revision),
+            )?;
         }
+        let elsewhere = self.site(if index < SITE { SITE } else { 0 });
+        let held = elsewhere.filter_map(|other| Some(self.nodes[other].state.data()?.cluster_id));
+        self.given_up.extend(Vec::from_iter(held));
         let (cluster_id, entry) = (self.new_id(), self.entry(index, false));
         let revision = seeding.highest_revision.max(seeding.vault.1) + 1_000;
-        let writes = writes.into_iter().map(|(_, value)| (0, value)).collect();
-        let (member_id, members) = (entry.id, vec![entry]);
-        self.clusters
-            .insert(cluster_id, Cluster { writes, revision, index: 0, members: members.clone() });
+        let mut data = Data { cluster_id, member_id: entry.id, ..Data::default() };
+        let log =
+            Log { entries: vec![(1, Change::Members(vec![entry]))], applied: 1, term: 1, revision };
+        log.describe(&mut data, true);
+        self.inherited.insert(cluster_id, writes);
         self.lost_ids.extend(seeding.has_lost_members.then_some(old));
+        self.stored.clear();
         self.vault = VaultState {
             lineage: cluster_id.to_string(),
             has_data: true,
@@ -215,11 +381,7 @@ impl World {
             members: own.configured.clone(),
             ..VaultState::default()
         };
-        let data = Data { cluster_id, member_id, revision, members, ..Data::default() };
-        Ok(Progress::Replacing(
-            Disk::Holds(data),
-            own.entered(cluster_id, &seeding.replaced_ids),
-            None,
-        ))
+        let record = own.entered(cluster_id, &seeding.replaced_ids);
+        Ok(Progress::Replacing(Disk::Holds(data), log, record, None))
     }
 }

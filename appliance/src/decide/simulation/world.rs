@@ -1,11 +1,15 @@
-//! The model: members with volumes, clusters that commit while most voters reach each other, and a
-//! vault.
+//! The model: members with volumes and copies of them, at up to two sites, and a vault.
 
+use super::raft::{Change, Log, values};
 use super::steps::Progress;
 use crate::decide::tests::member;
-use crate::decide::{Confirmation, VaultState};
-use crate::state::{Data, Disk, MemberState, Order, Peer, Promise, Server, Source};
-use std::collections::BTreeMap;
+use crate::decide::{Confirmation, History, VaultState};
+use crate::state::{Disk, MemberState, Order, Promise, Record, Server, Source};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+/// The nodes of the first site, of which [`World::size`] are in use. The second site follows.
+pub(super) const SITE: usize = 5;
 
 /// A part of the protocol that is left out, to see the simulation fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,52 +25,80 @@ pub(super) enum Flaw {
     NoSurvivor,
     /// A cluster does not look whether the claim calls it lost.
     LostServesOn,
+    /// Every start counts as checked.
+    NoFloor,
+    /// A store that is late finds nothing wrong.
+    NoLateCheck,
+    /// All members count as equal.
+    NoComparison,
+    /// A stranger does not wait for the sign of an idle cluster.
+    IdleIsDead,
+}
+
+/// What else writes to the vault.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rival {
+    None,
+    /// An installation with another name.
+    Other,
+    /// One with the same name and members.
+    Twin,
 }
 
 #[derive(Default)]
 pub(super) struct Node {
     pub(super) state: MemberState,
+    pub(super) log: Log,
+    /// The node whose entries its server gets.
+    pub(super) leader: Option<usize>,
+    /// A disk snapshot of its volume.
+    copies: Vec<(Record, Disk, Log)>,
     pub(super) is_up: bool,
     pub(super) partition: usize,
     pub(super) reaches_store: bool,
     pub(super) is_asking: bool,
+    pub(super) history: Option<History>,
+    /// The vault's cluster and keys when this process has first asked for them.
+    pub(super) owed: Option<(u64, Vec<u64>)>,
     pub(super) progress: Progress,
     pub(super) confirmation: Confirmation,
 }
 
-/// What a cluster has committed.
-#[derive(Default)]
-pub(super) struct Cluster {
-    /// Each write with its raft index and a unique value.
-    pub(super) writes: Vec<(u64, u64)>,
-    pub(super) revision: i64,
-    pub(super) index: u64,
-    pub(super) members: Vec<Peer>,
-}
-
 #[derive(Default)]
 pub(super) struct World {
-    /// The members of the installation. A further node is another one with the same vault.
+    /// The members that the flags name.
     pub(super) size: usize,
+    /// The members at the second site.
+    rivals: usize,
     pub(super) nodes: Vec<Node>,
-    pub(super) clusters: BTreeMap<u64, Cluster>,
+    /// The writes with which each cluster has begun.
+    pub(super) inherited: BTreeMap<u64, Vec<u64>>,
     pub(super) vault: VaultState,
+    /// The entries of its cluster that the vault has.
+    pub(super) stored: Vec<(u64, Change)>,
     /// The clusters that the claim calls lost.
     pub(super) lost_ids: Vec<u64>,
-    /// A cluster whose members a person has called lost although they run. It may take writes.
-    pub(super) mistaken_id: Option<u64>,
+    /// The clusters that may take writes beside the vault's: a person has called their members
+    /// lost, or the other site has taken the vault while they could not reach it.
+    pub(super) given_up: BTreeSet<u64>,
+    /// Whether all revisions are compacted at once.
+    pub(super) compacts: bool,
     pub(super) flaw: Option<Flaw>,
     pub(super) events: BTreeMap<&'static str, u64>,
     last_id: u64,
 }
 
 impl World {
-    pub(super) fn new(size: usize, has_rival: bool, flaw: Option<Flaw>) -> World {
-        let mut states = Vec::from_iter((0..size).map(|index| member(index, 0..size, "own")));
-        states.extend(has_rival.then(|| member(size, size..size + 1, "other")));
-        let nodes =
-            states.into_iter().map(|state| Node { state, reaches_store: true, ..Node::default() });
-        World { size, nodes: nodes.collect(), flaw, ..World::default() }
+    pub(super) fn new(size: usize, rival: Rival, flaw: Option<Flaw>) -> World {
+        let (rivals, name) = match rival {
+            Rival::None => (0, ""),
+            Rival::Other => (1, "other"),
+            Rival::Twin => (size, "own"),
+        };
+        let own = (0..SITE).map(|index| member(index, 0..size, "own"));
+        let states = own.chain((0..rivals).map(|index| member(index, 0..rivals, name)));
+        let nodes = states.map(|state| Node { state, reaches_store: true, ..Node::default() });
+        World { size, rivals, nodes: nodes.collect(), flaw, ..World::default() }
     }
 
     pub(super) fn new_id(&mut self) -> u64 {
@@ -78,100 +110,77 @@ impl World {
         *self.events.entry(event).or_default() += 1;
     }
 
-    fn running(&self, index: usize) -> Option<&Data> {
-        let state = &self.nodes[index].state;
-        state.data().filter(|_| state.server != Server::Stopped)
+    pub(super) fn has_had(&self, event: &str) -> bool {
+        self.events.contains_key(event)
     }
 
-    /// Whether this node reaches most voters of a cluster.
-    pub(super) fn reaches_quorum(&self, index: usize, cluster_id: u64) -> bool {
-        let near = (0..self.nodes.len())
-            .filter(|other| self.nodes[*other].partition == self.nodes[index].partition);
-        let ids = Vec::from_iter(near.filter_map(|other| Some(self.running(other)?.member_id)));
-        let voters = self.clusters[&cluster_id].members.iter().filter(|peer| !peer.is_learner);
-        voters.clone().filter(|voter| ids.contains(&voter.id)).count() * 2 > voters.count()
+    /// The nodes in use at the site of this one.
+    pub(super) fn site(&self, index: usize) -> Range<usize> {
+        if index < SITE { 0..self.size } else { SITE..SITE + self.rivals }
     }
 
-    /// The cluster in which this node's server gets new entries.
-    pub(super) fn follows(&self, index: usize) -> Option<u64> {
-        let data = self.running(index)?;
-        let is_listed =
-            self.clusters[&data.cluster_id].members.iter().any(|peer| peer.id == data.member_id);
-        (is_listed && self.reaches_quorum(index, data.cluster_id)).then_some(data.cluster_id)
+    pub(super) fn in_use(&self) -> Vec<usize> {
+        self.site(0).chain(self.site(SITE)).collect()
     }
 
-    pub(super) fn catch_up(&mut self, index: usize) {
-        if let Disk::Holds(data) = &mut self.nodes[index].state.disk {
-            let cluster = &self.clusters[&data.cluster_id];
-            (data.revision, data.applied_index) = (cluster.revision, cluster.index);
-            data.members.clone_from(&cluster.members);
-        }
+    pub(super) fn is_near(&self, one: usize, other: usize) -> bool {
+        (one < SITE) == (other < SITE) && self.nodes[one].partition == self.nodes[other].partition
     }
 
     /// The node's state page.
     pub(super) fn answer(&mut self, index: usize) -> MemberState {
-        if self.follows(index).is_none() {
-            return self.nodes[index].state.clone();
-        }
         self.catch_up(index);
-        let state = self.nodes[index].state.clone();
-        let data = state.data().unwrap();
-        let is_voter = data.voters().any(|voter| voter.id == data.member_id);
-        MemberState { server: if is_voter { Server::Serving } else { Server::Running }, ..state }
+        let mut state = self.nodes[index].state.clone();
+        if self.follows(index).is_some()
+            && state.data().is_some_and(|data| data.voters().any(|one| one.id == data.member_id))
+        {
+            state.server = Server::Serving;
+        }
+        state
     }
 
-    /// Only this member learns that the write is committed. Half of all writes, like those of
-    /// users, raise no revision.
+    /// What a client reads from this node.
+    pub(super) fn keys(&mut self, index: usize) -> Vec<u64> {
+        self.catch_up(index);
+        values(self.nodes[index].log.committed(), false)
+    }
+
+    /// Half of all writes, like those of users, raise no revision.
     pub(super) fn write(&mut self, index: usize) {
-        let Some(cluster_id) = self.follows(index) else { return };
-        let (value, cluster) = (self.new_id(), self.clusters.get_mut(&cluster_id).unwrap());
-        (cluster.revision, cluster.index) =
-            (cluster.revision + i64::from(value % 2 == 0), cluster.index + 1);
-        cluster.writes.push((cluster.index, value));
-        self.catch_up(index);
+        let value = self.new_id();
+        self.commit(index, if value % 2 == 0 { Change::Key(value) } else { Change::User(value) });
     }
 
-    /// Commits a change of the members if this node reaches a quorum. Raft has it take effect on a
-    /// majority, so all that follow the leader learn of it.
-    pub(super) fn change_members(
-        &mut self,
-        index: usize,
-        cluster_id: u64,
-        change: impl FnOnce(&mut Vec<Peer>),
-    ) -> bool {
-        if !self.reaches_quorum(index, cluster_id) {
-            return false;
-        }
-        let followers = Vec::from_iter(
-            (0..self.nodes.len()).filter(|other| self.follows(*other) == Some(cluster_id)),
-        );
-        let cluster = self.clusters.get_mut(&cluster_id).unwrap();
-        cluster.index += 1;
-        change(&mut cluster.members);
-        followers.into_iter().for_each(|follower| self.catch_up(follower));
-        true
-    }
-
+    /// The agent stores what continues the vault.
     pub(super) fn back_up(&mut self, index: usize) {
-        let data = self.running(index).filter(|data| data.cluster_id == self.vault.cluster_id);
-        if let Some(data) = data.filter(|_| self.nodes[index].reaches_store) {
-            (self.vault.revision, self.vault.raft_index) =
-                (self.vault.revision, self.vault.raft_index)
-                    .max((data.revision, data.applied_index));
+        let node = &self.nodes[index];
+        if self.follows(index) == Some(self.vault.cluster_id)
+            && node.reaches_store
+            && node.state.is_ready
+            && node.log.applied >= self.stored.len()
+            && values(node.log.committed(), true).starts_with(&values(&self.stored, true))
+        {
+            self.stored = node.log.committed().to_vec();
+            self.vault.revision = node.log.revision_at(node.log.applied);
+            self.vault.raft_index = node.log.applied as u64;
+            self.vault.members.clone_from(&node.state.configured);
         }
     }
 
-    /// The writes of a cluster up to a raft index.
-    pub(super) fn history(&self, cluster_id: u64, index: u64) -> Vec<(u64, u64)> {
-        let all = self.clusters.get(&cluster_id).into_iter().flat_map(|cluster| &cluster.writes);
-        all.filter(|(written, _)| *written <= index).copied().collect()
-    }
-
-    /// Ends the node's process.
+    /// Ends the node's process. The next one has the present flags.
     pub(super) fn stop(&mut self, index: usize) {
+        let site = self.site(index);
         let node = &mut self.nodes[index];
+        let MemberState { record, mut disk, installation, .. } = std::mem::take(&mut node.state);
+        if let Disk::Holds(data) = &mut disk {
+            node.log.describe(data, true);
+            data.differs = false;
+        }
+        let blank = member(index - site.start, 0..site.len(), &installation);
+        node.state = MemberState { record, disk, ..blank };
         (node.is_up, node.is_asking, node.progress, node.confirmation) = Default::default();
-        (node.state.server, node.state.is_joining, node.state.compared_with) = Default::default();
+        (node.leader, node.history, node.owed) = Default::default();
+        self.elect();
     }
 
     pub(super) fn crash(&mut self, index: usize) {
@@ -184,7 +193,9 @@ impl World {
 
     pub(super) fn wipe(&mut self, index: usize) {
         self.stop(index);
-        self.nodes[index].state = member(index, 0..self.size, "own");
+        let node = &mut self.nodes[index];
+        (node.state.record, node.state.disk) = (node.state.entered(0, &[]), Disk::Empty);
+        node.log = Log::default();
     }
 
     pub(super) fn damage(&mut self, index: usize, is_partial: bool) {
@@ -192,17 +203,59 @@ impl World {
         if let Disk::Holds(data) = &mut self.nodes[index].state.disk {
             data.damage = Some("a torn page".to_owned());
             data.is_partial |= is_partial;
+            is_partial.then(|| self.count("partial"));
         }
+    }
+
+    pub(super) fn copy_volume(&mut self, index: usize) {
+        let Node { state, log, copies, .. } = &mut self.nodes[index];
+        copies.push((state.record.clone(), state.disk.clone(), log.clone()));
+    }
+
+    /// The volume returns to one of its copies, counted from the newest.
+    pub(super) fn set_back(&mut self, index: usize, age: usize) {
+        self.stop(index);
+        let node = &mut self.nodes[index];
+        if let Some(copy) = node.copies.iter().rev().take(age + 1).next_back() {
+            (node.state.record, node.state.disk, node.log) = copy.clone();
+            self.stop(index);
+            self.count("set back");
+        }
+    }
+
+    pub(super) fn grow(&mut self) {
+        let old = self.size;
+        self.size = SITE.min(old + 2);
+        (old..self.size).for_each(|index| self.wipe(index));
+        self.count("resized");
+    }
+
+    /// The last member leaves while all others serve. A learner is only stopped.
+    pub(super) fn shrink(&mut self) {
+        let last = self.size - 1;
+        if last == 0 || (0..last).any(|index| self.answer(index).server != Server::Serving) {
+            return;
+        }
+        let own = self.nodes[last].state.clone();
+        self.change_members(0, None, |members| {
+            members.retain(|peer| peer.is_learner || !own.is_at(peer));
+            true
+        });
+        self.wipe(last);
+        self.size = last;
+        (0..last).for_each(|index| self.stop(index));
+        self.count("resized");
     }
 
     pub(super) fn reconnect(&mut self) {
         self.nodes.iter_mut().for_each(|node| (node.partition, node.reaches_store) = (0, true));
+        self.elect();
     }
 
-    /// `holdfast member recover`, by a person who calls only empty members lost, and only while
-    /// no cluster serves that they could join.
+    /// `holdfast member recover`, by a person who calls only members lost that have left, or are
+    /// empty while no cluster serves that they could join.
     pub(super) fn order(&mut self, index: usize, source: Source) {
-        let node = &self.nodes[index];
+        let (node, site) = (&self.nodes[index], self.site(index));
         let is_own = self.vault.installation.as_ref() == Some(&node.state.installation);
         if !is_own
             || !node.is_up
@@ -210,12 +263,15 @@ impl World {
         {
             return;
         }
-        let can_serve = self.nodes.iter().any(|node| node.state.usable().is_some());
-        let lost = self
-            .nodes
-            .iter()
-            .filter(|node| !can_serve && node.state.disk == Disk::Empty && !node.is_up);
-        let (lost, number) = (lost.map(|node| node.state.name.clone()).collect(), self.new_id());
+        let nodes = &self.nodes[site.clone()];
+        let can_serve = nodes.iter().any(|node| node.state.usable().is_some());
+        let lost =
+            nodes.iter().filter(|node| !can_serve && node.state.disk == Disk::Empty && !node.is_up);
+        let mut lost = Vec::from_iter(lost.map(|node| node.state.name.clone()));
+        if self.has_had("stalled") {
+            lost.extend((site.len()..SITE).map(|gone| format!("m{gone}")));
+        }
+        let number = self.new_id();
         let order = Some(Order { number, source, lost });
         let promise = Promise { lineage: self.vault.lineage.clone(), nonce: number, order };
         let node = &mut self.nodes[index];
@@ -223,15 +279,30 @@ impl World {
             (node.state.retired(Some(promise)), Progress::Idle, false);
     }
 
-    /// Whether all members of the vault's installation vote and serve, and all others ask.
+    /// Whether this node is ready with all that the vault has.
+    pub(super) fn is_sound(&mut self, index: usize) -> bool {
+        let state = self.answer(index);
+        self.follows(index) == Some(self.vault.cluster_id)
+            && state.is_ready
+            && state.usable().is_some()
+            && self.keys(index).starts_with(&values(&self.stored, false))
+    }
+
+    /// Whether all members of one site vote and are sound, and another installation asks.
     pub(super) fn is_healed(&mut self) -> bool {
-        (0..self.nodes.len()).all(|index| {
-            let state = self.answer(index);
-            if self.vault.installation.as_ref() != Some(&state.installation) {
-                return self.nodes[index].is_asking;
-            }
-            state.server == Server::Serving
-                && state.usable().is_some_and(|data| data.members.len() == state.configured.len())
-        })
+        let is_whole = |start| {
+            let site = self.site(start);
+            !site.is_empty()
+                && site.clone().all(|index| {
+                    let voters =
+                        self.nodes[index].log.members().iter().filter(|one| !one.is_learner);
+                    voters.count() == site.len() && self.is_sound(index)
+                })
+        };
+        [0, SITE].into_iter().any(is_whole)
+            && self.in_use().into_iter().all(|index| {
+                let node = &self.nodes[index];
+                node.is_asking || self.vault.installation.as_ref() == Some(&node.state.installation)
+            })
     }
 }

@@ -179,11 +179,13 @@ async fn neither_a_compaction_nor_a_clock_hides_an_old_disk() {
 
 #[tokio::test]
 async fn a_backup_says_that_a_damaged_vault_may_hide_an_old_disk() {
-    let (etcd, site) = rolled_back(holdfast_peers::any_etcd()).await;
-    let cluster = std::fs::read_dir(site.path("vault/c")).unwrap().next().unwrap().unwrap();
-    std::fs::remove_dir_all(cluster.path().join("seg")).unwrap();
-    let output = compact_and_back_up(&etcd, &site, 8).await;
-    for printed in [output.out + &output.err, configured(&site, "status").await.out] {
-        assert!(printed.contains("not known whether etcd has lost writes"), "{printed}");
+    for folder in ["seg", "body"] {
+        let (etcd, site) = rolled_back(holdfast_peers::any_etcd()).await;
+        let cluster = std::fs::read_dir(site.path("vault/c")).unwrap().next().unwrap().unwrap();
+        std::fs::remove_dir_all(cluster.path().join(folder)).unwrap();
+        let output = compact_and_back_up(&etcd, &site, 8).await;
+        for printed in [output.out + &output.err, configured(&site, "status").await.out] {
+            assert!(printed.contains("not known whether etcd has lost writes"), "{printed}");
+        }
     }
 }

@@ -1,0 +1,58 @@
+//! Compares the data of one member with that of another, or with the vault, for `holdfast run`.
+
+use super::continuity::{Continuity, HistoryEnd};
+use super::survey::{MESSAGE_LIMIT_BYTES, connect_to};
+use super::voters::{Voter, Voters};
+use crate::config::EtcdConfig;
+use holdfast_api::client::Member;
+use holdfast_vault::Vault;
+use holdfast_vault::log::Log;
+
+/// A member's id and its client URLs.
+pub type Address<'a> = (u64, &'a [String]);
+
+/// The first of its URLs, or of the configured ones, at which that very member serves.
+async fn reach(config: &EtcdConfig, (id, urls): Address<'_>) -> Result<Member, String> {
+    let mut reasons = Vec::new();
+    for url in urls.iter().chain(&config.endpoints) {
+        let client = connect_to(config, vec![url.clone()], MESSAGE_LIMIT_BYTES);
+        let member = client.map_err(|error| error.to_string())?.members()[0].clone();
+        match member.linearizable_header().await {
+            Ok(header) if header.member_id == id => return Ok(member),
+            Ok(_) => reasons.push(format!("another member answers at {url}")),
+            Err(error) => reasons.push(error.to_string()),
+        }
+    }
+    Err(reasons.into_iter().next().unwrap_or_default())
+}
+
+/// Whether two members have the same revision and HashKV.
+///
+/// # Errors
+/// Why that is not known.
+pub async fn are_equal(config: &EtcdConfig, pair: [Address<'_>; 2]) -> Result<bool, String> {
+    let mut reached = Vec::new();
+    for address in pair {
+        let member = reach(config, address).await?;
+        reached.push(Voter { id: address.0, is_leader: false, member });
+    }
+    let voters = Voters::new(pair.map(|(id, _)| id).into(), reached, config.request_timeout);
+    match &voters.vote().await[..] {
+        [one, other] => one.agrees(other).ok_or("their hashes cannot be compared".to_owned()),
+        _ => Err("one of them has stopped serving".to_owned()),
+    }
+}
+
+/// Whether a member has the last records of the vault.
+///
+/// # Errors
+/// Why that is not known.
+pub async fn continuity(
+    config: &EtcdConfig,
+    address: Address<'_>,
+    vault: &Vault,
+) -> Result<Continuity, String> {
+    let log = Log::list_ends(vault.chain()).await.map_err(|error| error.to_string())?;
+    let (end, _) = HistoryEnd::of(vault, &log).await.map_err(|error| error.to_string())?;
+    end.ask(&reach(config, address).await?).await.map_err(|error| error.to_string())
+}

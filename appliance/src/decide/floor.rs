@@ -1,0 +1,184 @@
+//! Keeps old data from serving.
+//!
+//! What the vault has, or any member has applied, was committed. So most voters of a healthy
+//! cluster have it in their logs: it is the floor. A member that cannot know the floor starts all
+//! the same, and its record says so until its data is known to continue the vault's.
+
+use super::{History, REPLACED, Step, View};
+use crate::state::{Comparison, Data, MemberState, Position, Server, Unchecked};
+
+const DIFFERS: &str = "it has started on old data, and lacks writes that the vault has";
+
+/// The vault's position, if it holds this cluster. Without the store, another member may know it.
+fn of_vault(view: &View, cluster_id: u64) -> Option<Position> {
+    let told = view.members().filter_map(|member| member.floor);
+    let known = match view.vault() {
+        Some(vault) => vec![(vault.cluster_id, vault.position())],
+        None => told.collect(),
+    };
+    known.into_iter().filter(|(id, _)| *id == cluster_id).map(|(_, floor)| floor).max()
+}
+
+/// The members with data of this cluster.
+fn holders(view: &View, cluster_id: u64) -> impl Iterator<Item = (&MemberState, &Data)> + Clone {
+    let all = Vec::from_iter(view.members().filter_map(|member| Some((member, member.data()?))));
+    all.into_iter().filter(move |(_, data)| data.cluster_id == cluster_id && !data.is_partial)
+}
+
+/// Whether this member's server runs or may start, although no quorum serves. One below the floor
+/// only lags if a current member is there, and those below are too few to elect one of them.
+pub(super) fn may_vote(view: &View, member: &MemberState, data: &Data) -> bool {
+    let holders = holders(view, data.cluster_id);
+    // What a member has applied after an unchecked start may belong to another history.
+    let applied = holders.clone().map(|(member, data)| {
+        let start = member.record.unchecked.map(|unchecked| unchecked.start);
+        start.filter(|start| !start.reaches(data.applied())).unwrap_or(data.applied())
+    });
+    let floors = Vec::from_iter(applied.chain(of_vault(view, data.cluster_id)));
+    let is_below = |member: &MemberState, data: &Data| {
+        let end = match (member.server, member.record.unchecked) {
+            (Server::Stopped, _) => data.end(),
+            // A running server does not tell the end of its log.
+            (_, Some(unchecked)) => unchecked.start.max(data.applied()),
+            (_, None) => return false,
+        };
+        !floors.iter().all(|floor| end.reaches(*floor))
+    };
+    if !is_below(member, data) {
+        return true;
+    }
+    let usable = holders.filter(|(member, _)| member.usable().is_some());
+    let (below, current): (Vec<_>, Vec<_>) = usable.partition(|(one, data)| is_below(one, data));
+    let are_few = |list: &Data| {
+        let is_among = |id| below.iter().any(|(_, data)| data.member_id == id);
+        list.voters().filter(|voter| is_among(voter.id)).count() * 2 <= list.voters().count()
+    };
+    let newest = current.iter().map(|(_, data)| *data).max_by_key(|data| data.applied_index);
+    newest.is_some_and(|newest| are_few(newest) && are_few(data))
+}
+
+/// The start of sound data. It is checked if the vault has no more than that data has applied.
+pub(super) fn start(view: &View, data: &Data) -> Step {
+    let is_current = view.vault().is_some_and(|vault| {
+        vault.cluster_id != data.cluster_id || data.applied().reaches(vault.position())
+    });
+    let earlier = view.own.record.unchecked;
+    let checked = holders(view, data.cluster_id).filter(|(member, other)| {
+        member.record.unchecked.is_none()
+            && (member.server != Server::Serving || has_checked_quorum(view, other))
+    });
+    let newest = checked.max_by_key(|(_, other)| other.applied());
+    let beside = newest.map(|(member, other)| (member.process(), other.applied()));
+    let now = Unchecked { start: data.end(), beside };
+    Step::Start(match earlier {
+        // Its files may be older than the record.
+        Some(earlier) => Some(Unchecked { start: earlier.start.min(now.start), beside }),
+        None => (!is_current).then_some(now),
+    })
+}
+
+/// What a member knows of the data that it gets by joining `cluster`.
+pub(super) fn of_joiner(view: &View, cluster: &Data) -> Option<Unchecked> {
+    let start = best_start(view).unwrap_or_default();
+    (!has_checked_quorum(view, cluster)).then_some(Unchecked { start, beside: None })
+}
+
+/// Of the members that serve with an unchecked start.
+fn best_start(view: &View) -> Option<Position> {
+    view.serving().filter_map(|(member, _)| Some(member.record.unchecked?.start)).max()
+}
+
+/// Stopped data that has gone on after an unchecked start may be beyond the floor, and still lack
+/// what the vault has. Raft could mix it with sound data.
+pub(super) fn check_own_data(view: &View) -> Option<Step> {
+    let (own, data) =
+        (&view.own, view.own.usable().filter(|_| view.own.server == Server::Stopped)?);
+    let start = own.record.unchecked?.start.revision;
+    if data.differs {
+        return Some(Step::Retire(DIFFERS));
+    }
+    if data.revision <= start {
+        return None;
+    }
+    let Some(vault) = &view.vault else { return Some(Step::ReadVault) };
+    let vault = vault.as_ref().ok().filter(|vault| vault.cluster_id == data.cluster_id)?;
+    let is_compared = own.compared_with.as_ref().is_some_and(|known| known.0 == vault.lineage);
+    (start < vault.revision && !is_compared).then_some(Step::Compare)
+}
+
+/// Whether most voters of this list serve, and each with a checked start.
+pub(super) fn has_checked_quorum(view: &View, list: &Data) -> bool {
+    let is_checked = |id| {
+        let mut serving = view.serving().filter(|(member, _)| member.record.unchecked.is_none());
+        serving.any(|(_, data)| data.member_id == id && data.lists(list.member_id))
+    };
+    list.voters().filter(|voter| is_checked(voter.id)).count() * 2 > list.voters().count()
+}
+
+/// What keeps a stopped member from starting beside `cluster`, which `member` serves, or from
+/// joining it.
+pub(super) fn check_quorum(view: &View, member: &MemberState, cluster: &Data) -> Option<Step> {
+    let own = view.own.usable().map(Data::applied);
+    if let Some((other, _)) = view.serving().find(|(_, data)| !data.lists(cluster.member_id)) {
+        return Some(Step::Wait(format!(
+            "{} and {} to agree on the members",
+            member.name, other.name
+        )));
+    }
+    if !has_checked_quorum(view, cluster)
+        && let Some(best) = best_start(view)
+    {
+        if view.vault.is_none() {
+            return Some(Step::ReadVault);
+        }
+        let own = own.filter(|_| view.own.record.unchecked.is_none());
+        let mut floors = of_vault(view, cluster.cluster_id).into_iter().chain(own);
+        if view.is_superseded(cluster) || !floors.all(|floor| best.reaches(floor)) {
+            return Some(Step::Wait(format!("{} to compare its data with the vault", member.name)));
+        }
+    }
+    let own = own.filter(|own| !cluster.applied().reaches(*own))?;
+    Some(Step::Ask(format!(
+        "{} serves revision {}, but this member has revision {} and later entries, so the others may \
+         have started on old data. To give those writes up, run `holdfast member join` here. To keep \
+         them, stop the others, and run `holdfast member recover --survivor` with --lost here",
+        member.name, cluster.revision, own.revision
+    )))
+}
+
+/// For a member that serves: what it learns from the members with the same data, and from the
+/// vault. `fellows` has the other voters that serve, each with its comparison.
+pub(super) fn check_start(
+    view: &View,
+    data: &Data,
+    fellows: &[(&MemberState, Option<&Comparison>)],
+    has_majority: bool,
+) -> Option<Step> {
+    let own = view.own.record.unchecked?;
+    let equal = fellows.iter().filter(|(_, result)| *result == Some(&Comparison::Equal));
+    let equal = Vec::from_iter(equal.map(|(member, _)| *member));
+    if equal.iter().any(|member| member.record.unchecked.is_none())
+        && has_checked_quorum(view, data)
+    {
+        return Some(Step::Checked(None));
+    }
+    let beside = own.beside.filter(|(id, _)| equal.iter().any(|member| member.process() == *id));
+    let starts = equal.iter().filter_map(|member| Some(member.record.unchecked?.start));
+    let start = starts.chain(beside.map(|(_, position)| position)).fold(own.start, Position::max);
+    if start != own.start {
+        return Some(Step::Checked(Some(Unchecked { start, ..own })));
+    }
+    match view.history? {
+        History::Continues => Some(Step::Checked(None)),
+        History::Compacted(end) if own.start.revision >= end => Some(Step::Checked(None)),
+        History::Compacted(_) => has_majority.then_some(Step::Retire(DIFFERS)),
+        History::Differs => Some(Step::Retire(DIFFERS)),
+        History::Replaced => Some(Step::Retire(REPLACED)),
+    }
+}
+
+/// Whether another member has read the vault, and found more than this one has started with.
+pub(super) fn is_doubted(view: &View, data: &Data) -> bool {
+    let (own, floor) = (view.own.record.unchecked, of_vault(view, data.cluster_id));
+    own.zip(floor).is_some_and(|(own, floor)| !own.start.reaches(floor))
+}

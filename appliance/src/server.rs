@@ -1,0 +1,144 @@
+//! The member's server, which is the bundled one in this process, or upstream's etcd as a child.
+//! Nothing outside of this module knows which.
+
+mod upstream;
+
+pub(crate) use upstream::Program;
+pub use upstream::exec_server;
+
+use crate::context::Context;
+use crate::settings::Settings;
+use crate::state::{Data, Peer};
+use crate::volume;
+use holdfast_server::member::Member;
+use holdfast_server::run::supervised;
+use std::sync::Arc;
+use std::time::Duration;
+use upstream::Upstream;
+
+/// How long a quorum may take to confirm a read.
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A server that has opened its files.
+#[derive(Clone)]
+pub(crate) enum Running {
+    Bundled(Arc<dyn Member>),
+    Upstream(Arc<Upstream>),
+}
+
+/// What a server says about itself.
+pub(crate) struct Answer {
+    pub(crate) data: Data,
+    /// Whether it is a voter, and a quorum has confirmed a read since the question was asked.
+    pub(crate) has_quorum: bool,
+    pub(crate) is_leader: bool,
+}
+
+/// Why a server has ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum End {
+    Stopped,
+    Removed,
+    /// The leader has told it of entries that it once had, and has lost.
+    LostEntries,
+    Failed(String),
+}
+
+/// Runs the server until `stop`. `data`: what is known of its files. `flag`: one more for it.
+pub(crate) async fn serve(
+    context: &Context,
+    (data, flag): (Data, Option<String>),
+    stop: impl Future<Output = ()>,
+) -> End {
+    let mut flags = context.settings.flags.clone();
+    flags.extend(flag);
+    if let Some(program) = &context.settings.program {
+        let ended = upstream::serve(context, program, (data, flags), stop).await;
+        return ended.unwrap_or_else(|error| End::Failed(crate::describe(&error)));
+    }
+    let ended = supervised::serve(&flags, context.status.clone(), stop).await;
+    match (ended, context.status.get().server) {
+        (Ok(true), _) => End::Stopped,
+        (Ok(false), _) => End::Removed,
+        (Err(_), Some(Running::Bundled(member))) if member.has_lost_entries() => End::LostEntries,
+        (Err(cause), _) => End::Failed(cause),
+    }
+}
+
+/// Where a member with this peer URL has its pages while upstream's etcd has the peer port.
+pub(crate) fn state_url(peer_url: &str) -> Option<String> {
+    let (rest, port) = peer_url.trim_end_matches('/').rsplit_once(':')?;
+    Some(format!("{rest}:{}", port.parse::<u16>().ok()?.checked_add(2)?))
+}
+
+fn data_of(member: &dyn Member) -> Data {
+    let position = member.position();
+    Data {
+        cluster_id: position.cluster_id,
+        member_id: position.member_id,
+        revision: position.revision,
+        applied_index: member.applied_index(),
+        members: Vec::from_iter(member.members().into_iter().map(|member| Peer {
+            id: member.id,
+            name: member.name,
+            peer_urls: member.peer_urls,
+            is_learner: member.is_learner,
+        })),
+        ..Data::default()
+    }
+}
+
+impl Running {
+    /// Its data is no older than the read. `None`: it gives no answer.
+    pub(crate) async fn ask(&self) -> Option<Answer> {
+        let member = match self {
+            Running::Bundled(member) => member,
+            Running::Upstream(upstream) => return upstream.ask().await,
+        };
+        let leader = *member.leader().borrow();
+        let has_quorum = leader != 0
+            && matches!(tokio::time::timeout(READ_TIMEOUT, member.read(false)).await, Ok(Ok(())))
+            && !member.is_learner();
+        let data = data_of(&**member);
+        Some(Answer { has_quorum, is_leader: leader == data.member_id, data })
+    }
+
+    /// Once it has stopped: its data, and whether that may have users.
+    pub(crate) async fn last_data(
+        &self,
+        context: &Context,
+    ) -> anyhow::Result<Option<(Data, bool)>> {
+        Ok(match self {
+            Running::Bundled(member) => Some((data_of(&**member), member.auth_revision() > 1)),
+            Running::Upstream(_) => {
+                let record = context.status.get().state.record;
+                let disk = volume::examine(&context.settings, &record, None).await?;
+                disk.into_data().map(|data| (data, true))
+            }
+        })
+    }
+
+    /// Whether that member has connected to it. Upstream's etcd does not tell.
+    pub(crate) fn is_dialled_by(&self, id: u64) -> bool {
+        match self {
+            Running::Bundled(member) => member.is_dialled_by(id),
+            Running::Upstream(_) => true,
+        }
+    }
+
+    pub(crate) async fn is_auth_enabled(&self, settings: &Settings) -> anyhow::Result<bool> {
+        match self {
+            Running::Bundled(member) => Ok(member.is_auth_enabled()),
+            Running::Upstream(_) => upstream::is_auth_enabled(&settings.agent.etcd).await,
+        }
+    }
+
+    pub(crate) async fn alarms(&self, settings: &Settings) -> Vec<String> {
+        match self {
+            Running::Bundled(member) => Vec::from_iter(member.alarms().iter().map(|alarm| {
+                format!("{} on member {:x}", alarm.alarm().as_str_name(), alarm.member_id)
+            })),
+            Running::Upstream(_) => upstream::alarms(&settings.agent.etcd).await,
+        }
+    }
+}

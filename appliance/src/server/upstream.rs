@@ -1,0 +1,250 @@
+//! Upstream's etcd as a child that dies with the member's process.
+//!
+//! It has the peer port, so the member's pages move to a port of their own. What it knows comes from
+//! its metrics and its member list, which need neither a quorum nor a login.
+
+use super::{Answer, End, READ_TIMEOUT, Running, state_url};
+use crate::context::Context;
+use crate::process::{child, end_with_parent};
+use crate::state::{Data, Peer};
+use anyhow::{Context as _, anyhow, ensure};
+use holdfast_agent::config::EtcdConfig;
+use holdfast_agent::etcd::survey::connect;
+use holdfast_api::etcdserverpb::{AuthStatusRequest, StatusRequest};
+use holdfast_core::membership::Member;
+use holdfast_core::versions::EtcdVersion;
+use holdfast_server::config::{MemberUrl, flag_of_variable};
+use holdfast_server::run::supervised::{Peers, Standby, Supervisor};
+use rustix::process::{Pid, Signal, kill_process};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// In a child that is to become etcd: the program and its flags, as a JSON list.
+const COMMAND: &str = "HOLDFAST_RUN_SERVER";
+/// The first version with `/readyz/linearizable_read`, and the first whose files are not known.
+const VERSIONS: std::ops::Range<[u16; 3]> = [3, 5, 12]..[3, 8, 0];
+/// In the panic of a follower whose log is shorter than the leader remembers.
+const LOST_ENTRIES: &str = "Was the raft log corrupted, truncated, or lost?";
+/// A longer line of its log is passed on in parts.
+const MAX_LINE_BYTES: u64 = 1 << 16;
+
+/// `run.serverBinary`.
+pub(crate) struct Program {
+    path: PathBuf,
+    /// As it prints it.
+    pub(crate) version: String,
+    pub(crate) minor_version: EtcdVersion,
+}
+
+impl Program {
+    /// Asks for its version.
+    pub(crate) fn new(path: &Path) -> anyhow::Result<Program> {
+        let output = Command::new(path).arg("--version").env_clear().stdin(Stdio::null()).output();
+        let output = output.with_context(|| format!("cannot run {}", path.display()))?;
+        let version = supported_version(&String::from_utf8_lossy(&output.stdout))?;
+        Ok(Program { path: std::path::absolute(path)?, minor_version: version.parse()?, version })
+    }
+}
+
+fn supported_version(output: &str) -> anyhow::Result<String> {
+    let version = output.lines().find_map(|line| line.strip_prefix("etcd Version: "));
+    let version = version.context("this is not etcd: --version names no version")?.trim();
+    let numbers = version.split(['.', '-', '+']).map_while(|number| number.parse().ok());
+    ensure!(
+        Vec::from_iter(numbers.take(3))
+            .try_into()
+            .is_ok_and(|own: [u16; 3]| VERSIONS.contains(&own)),
+        "etcd {} is not supported; use 3.5.12 or later, 3.6 or 3.7",
+        version.escape_debug()
+    );
+    Ok(version.to_owned())
+}
+
+/// In the child that [`serve`] has started, replaces this program with etcd.
+///
+/// # Errors
+/// etcd cannot be started.
+#[doc(hidden)]
+pub fn exec_server() -> anyhow::Result<()> {
+    let Ok(command) = std::env::var(COMMAND) else { return Ok(()) };
+    // This outlasts the exec.
+    end_with_parent();
+    let words: Vec<String> = serde_json::from_str(&command)?;
+    let (program, flags) = words.split_first().context("no program")?;
+    // The flags have the values of etcd's variables, and etcd refuses to get both. The other
+    // variables may have the store's credentials.
+    let is_passed = |name: &str| match name.strip_prefix("ETCD_") {
+        Some(rest) => flag_of_variable(name).is_none() && !rest.starts_with("DISCOVERY"),
+        None => name.starts_with("GO") && !name.starts_with("GOOGLE") || name == "TZ",
+    };
+    let variables = std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_passed));
+    Err(Command::new(program).args(flags).env_clear().envs(variables).exec())
+        .with_context(|| format!("cannot run {program}"))
+}
+
+/// A running etcd.
+pub(crate) struct Upstream {
+    peers: Peers,
+    metrics_url: String,
+    peer_url: String,
+    /// Its ids, and its position at the start.
+    data: Data,
+}
+
+/// Runs etcd with these flags on this data, until `stop`.
+pub(super) async fn serve(
+    context: &Context,
+    program: &Program,
+    (data, flags): (Data, Vec<String>),
+    stop: impl Future<Output = ()>,
+) -> anyhow::Result<End> {
+    let (mut config, status) = ((*context.settings.server).clone(), &context.status);
+    for url in &mut config.listen_peer_urls {
+        let moved = state_url(&url.to_string()).with_context(|| format!("{url} needs a port"))?;
+        *url = MemberUrl::parse(&moved).map_err(|reason| anyhow!(reason))?;
+    }
+    let metrics_url =
+        format!("http://{}", std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?);
+    let supervisor: Arc<dyn Supervisor> = status.clone();
+    let pages = Standby::with_metrics(&config, &supervisor, Some(metrics_url.clone())).await?;
+    let mut words = vec![program.path.to_str().context("its path is no UTF-8")?.to_owned()];
+    words.extend(flags.into_iter().chain([format!("--listen-metrics-urls={metrics_url}")]));
+    let (log, log_end) = std::io::pipe()?;
+    let mut etcd = tokio::process::Command::from(child()?)
+        .arg("run")
+        .env(COMMAND, serde_json::to_string(&words)?)
+        .stderr(log_end)
+        .spawn()?;
+    let cause = tokio::task::spawn_blocking(|| pass_log_on(log));
+    let peer_url = context.settings.member().peer_urls.first().cloned().unwrap_or_default();
+    let upstream = Arc::new(Upstream { peers: context.peers.clone(), metrics_url, peer_url, data });
+    let started = async {
+        while upstream.data().await.is_none() {
+            sleep(Duration::from_millis(50)).await;
+        }
+        status.update(|current| current.server = Some(Running::Upstream(upstream.clone())));
+        status.serves_clients();
+        std::future::pending().await
+    };
+    let is_stopped = tokio::select! {
+        _ = etcd.wait() => false,
+        () = started => false,
+        () = stop => true,
+    };
+    if let Some(pid) = etcd.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
+        kill_process(pid, Signal::TERM)?;
+    }
+    let (exit, cause) = (etcd.wait().await?, cause.await?);
+    pages.close().await;
+    Ok(end(exit, is_stopped, &cause))
+}
+
+fn end(exit: ExitStatus, is_stopped: bool, cause: &str) -> End {
+    use std::os::unix::process::ExitStatusExt;
+    match (exit.code(), exit.signal()) {
+        (Some(0), _) if !is_stopped => End::Removed,
+        (Some(0), _) => End::Stopped,
+        // After an orderly stop, etcd sends itself the signal again.
+        (_, Some(signal)) if is_stopped && signal == Signal::TERM.as_raw() => End::Stopped,
+        _ if cause.contains(LOST_ENTRIES) => End::LostEntries,
+        _ if cause.is_empty() => End::Failed(format!("etcd has ended with {exit}")),
+        _ => End::Failed(format!("etcd has ended with {exit}: {cause}")),
+    }
+}
+
+/// Copies the log to this process's. Gives the first line that tells why etcd ends.
+fn pass_log_on(log: impl Read) -> String {
+    let (mut log, mut line, mut cause) = (BufReader::new(log), Vec::new(), String::new());
+    while log.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line).is_ok_and(|n| n > 0) {
+        let _ = std::io::stderr().write_all(&line);
+        let text = String::from_utf8_lossy(&line);
+        let starts =
+            ["panic: ", "flag provided", "invalid value", "holdfast: ", "{\"level\":\"fatal"];
+        if cause.is_empty() && starts.iter().any(|start| text.starts_with(start)) {
+            cause = text.trim().chars().take(500).collect();
+        }
+        line.clear();
+    }
+    cause
+}
+
+impl Upstream {
+    async fn get(&self, url: &str, path: &str) -> Option<Vec<u8>> {
+        Some(timeout(READ_TIMEOUT, self.peers.get(url, path)).await.ok()?.ok()?.to_vec())
+    }
+
+    /// Without a quorum.
+    async fn data(&self) -> Option<Answer> {
+        let page = String::from_utf8(self.get(&self.metrics_url, "/metrics").await?).ok()?;
+        let number = |name: &str| {
+            let text = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
+            // Large numbers have an exponent.
+            format!("{:.0}", text.trim().parse::<f64>().ok()?).parse::<u64>().ok()
+        };
+        // Another program may have got the port first.
+        number(&format!("etcd_server_id{{server_id=\"{:x}\"}}", self.data.member_id))?;
+        let listed: Vec<serde_json::Value> =
+            serde_json::from_slice(&self.get(&self.peer_url, "/members").await?).ok()?;
+        let members = listed.iter().map(|entry| Member::from_json(entry.to_string().as_bytes()));
+        let revision = number("etcd_debugging_mvcc_current_revision")?.try_into().ok()?;
+        // This is 0 until the first entry is applied.
+        let applied_index = number("etcd_server_proposals_applied_total")?;
+        let data = Data {
+            cluster_id: self.data.cluster_id,
+            member_id: self.data.member_id,
+            revision: self.data.revision.max(revision),
+            applied_index: self.data.applied_index.max(applied_index),
+            members: members.map(|member| member.map(Peer::from)).collect::<Result<_, _>>().ok()?,
+            ..Data::default()
+        };
+        let has_quorum =
+            number("etcd_server_has_leader")? == 1 && number("etcd_server_is_learner")? == 0;
+        Some(Answer { data, has_quorum, is_leader: number("etcd_server_is_leader")? == 1 })
+    }
+
+    pub(super) async fn ask(&self) -> Option<Answer> {
+        let has_read = self.get(&self.metrics_url, "/readyz/linearizable_read").await.is_some();
+        let answer = self.data().await?;
+        Some(Answer { has_quorum: answer.has_quorum && has_read, ..answer })
+    }
+}
+
+pub(super) async fn is_auth_enabled(etcd: &EtcdConfig) -> anyhow::Result<bool> {
+    // A wrong password must not hide the answer.
+    let client = connect(&EtcdConfig { user: None, password_file: None, ..etcd.clone() })?;
+    let refusals = ["user name is empty", "permission denied", "user name not found"];
+    match client.auth().auth_status(AuthStatusRequest {}).await {
+        Err(status) if refusals.iter().any(|text| status.message().ends_with(text)) => Ok(true),
+        answer => Ok(client.check("AuthStatus", answer)?.enabled),
+    }
+}
+
+pub(super) async fn alarms(etcd: &EtcdConfig) -> Vec<String> {
+    let asking = async {
+        let client = connect(etcd)?;
+        let answer = client.maintenance().status(StatusRequest {}).await;
+        anyhow::Ok(client.check("Status", answer)?.errors)
+    };
+    match timeout(READ_TIMEOUT * 2, asking).await.context("timed out").flatten() {
+        Ok(errors) => errors.into_iter().filter(|error| error.contains("alarm")).collect(),
+        Err(error) => vec![format!("etcd's alarms are not known: {}", crate::describe(&error))],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_known_versions_are_supervised() {
+        let is_known =
+            |version| supported_version(&format!("etcd Version: {version}\nGit")).is_ok();
+        assert!(["3.5.12", "3.6.0", "3.7.0-rc.1"].into_iter().all(is_known));
+        assert!(!["3.4.40", "3.5.11", "3.8.0", "4.0.0", "3.6", ""].into_iter().any(is_known));
+    }
+}

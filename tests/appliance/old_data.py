@@ -1,0 +1,136 @@
+"""Volumes that return from disk snapshots, and other things that look sound."""
+
+import shutil
+import signal
+
+from members import Cluster, Member, start, stop, wait_for, wipe
+
+
+def copy(*members: Member) -> None:
+    stop(*members)
+    for member in members:
+        shutil.copytree(member.volume, f"old-{member.name}", ignore=shutil.ignore_patterns("*.sock"))
+
+
+def set_back(*members: Member) -> None:
+    wipe(*members)
+    for member in members:
+        shutil.move(f"old-{member.name}", member.volume)
+
+
+def all_ready(*members: Member) -> None:
+    wait_for("them to be ready", lambda: all(member.is_ready() for member in members))
+
+
+def copied(size: int) -> tuple[Cluster, list[Member], set[str]]:
+    """Each volume has a copy, which lacks keys that the vault has."""
+    cluster = Cluster(size)
+    members = cluster.begin()
+    cluster.stored()
+    copy(*members)
+    start(*members)
+    cluster.heals(set())
+    return cluster, members, cluster.stored()
+
+
+def old_volumes() -> None:
+    cluster, members, keys = copied(3)
+    set_back(*members)
+    start(*members)
+    cluster.heals(keys)
+
+
+def old_volumes_and_a_late_store() -> None:
+    cluster, members, keys = copied(3)
+    with cluster.writing:
+        set_back(*members)
+        with cluster.store_away():
+            start(*members)
+            all_ready(*members)
+        wait_for("the keys", lambda: keys <= members[0].keys())
+    cluster.heals(keys)
+
+
+def old_volumes_that_compact_without_the_store() -> None:
+    cluster, (only,), keys = copied(1)
+    with cluster.writing:
+        end = cluster.writes[-1][1]
+        set_back(only)
+        with cluster.store_away():
+            only.start()
+            all_ready(only)
+            while int(only.call("kv/put", key=b"apart")["header"]["revision"]) < end + 5:
+                pass
+            assert only.call("kv/compaction", revision=end + 3)
+        only.says("another history")
+        only.must("member", "recover", "--restore")
+        assert keys <= only.keys() and "apart" not in only.keys()
+
+
+def old_majority_beside_a_sound_member() -> None:
+    cluster, (sound, *old), keys = copied(3)
+    with cluster.writing:
+        stop(sound)
+        set_back(*old)
+        with cluster.store_away():
+            start(*old)
+            all_ready(*old)
+            wait_for("a write", lambda: old[0].call("kv/put", key=b"apart"))
+            sound.start()
+            sound.says("to compare its data with the vault")
+        sound.says("another history")
+        sound.must("member", "recover", "--survivor")
+        all_ready(sound, *old)
+        assert all(keys <= member.keys() and "apart" not in member.keys() for member in old)
+
+
+def former_sole_voter() -> None:
+    cluster = Cluster(1)
+    (first,) = cluster.begin()
+    cluster.stored()
+    copy(first)
+    others = [Member(cluster, 1), Member(cluster, 2)]
+    cluster.members = [first, *others]
+    start(first, *others)
+    cluster.heals(set())
+    keys, before = cluster.stored(), cluster.id()
+    stop(*others)
+    set_back(first)
+    with cluster.store_away():
+        first.start()
+        first.says("its data has it as the only voter")
+        start(*others)
+        cluster.heals(keys)
+    assert cluster.id() == before
+
+
+def abandoned_learner() -> None:
+    cluster = Cluster(3)
+    first, second, _ = cluster.begin()
+    learner = {"peerURLs": ["http://127.0.1.99:2380"], "isLearner": True}
+    wait_for("the learner", lambda: first.call("cluster/member/add", **learner))
+    wipe(second)
+    second.start()
+    cluster.heals(set())
+    assert len(first.call("cluster/member/list")["members"]) == 3
+
+
+def twin_of_an_idle_cluster() -> None:
+    cluster = Cluster(1, installation="shop")
+    (only,) = cluster.begin()
+    with cluster.writing:
+        cluster.stored()
+        twin = Cluster(1, cluster.vault, installation="shop")
+        (other,) = twin.members
+        for attempt in range(1, 3):
+            other.start()
+            wait_for("the refusal", lambda n=attempt: other.is_ready() or (
+                other.log.exists() and other.log.read_text().count("still writes") >= n))
+            assert not other.is_ready()
+            stop(other)
+    assert stop(only, how=signal.SIGTERM) == [0]
+
+
+OLD_DATA = [old_volumes, old_volumes_and_a_late_store, old_volumes_that_compact_without_the_store,
+            old_majority_beside_a_sound_member, former_sole_voter, abandoned_learner,
+            twin_of_an_idle_cluster]
