@@ -187,7 +187,9 @@ salvage:
 appliance: development-binary
 	tests/peers/build.sh docker-compose
 	SCHEDULES=$(or $(SCHEDULES),100000) $(CARGO) test --release --locked -p holdfast-appliance --lib -- --nocapture simulation
-	HOLDFAST_BIN=$(TARGET)/debug/holdfast tests/appliance.py
+	tests/peers/build.sh etcd-3.5 etcd-3.6 etcd-3.7
+	for options in bundled 3.6 "3.5 --rows" "3.7 --rows"; do \
+		HOLDFAST_BIN=$(TARGET)/debug/holdfast tests/appliance.py --server $$options || exit; done
 	HOLDFAST_BIN=$(TARGET)/debug/holdfast tests/compose.py
 
 soak:

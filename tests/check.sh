@@ -18,7 +18,7 @@ slow=(runbooks recovery kube common faults e2e install)
 # What each stage needs of tests/peers/build.sh. `upstream` also needs all that it builds by default.
 declare -A tools=(
   [lint]=cargo-deny [upstream]='kube-apiserver kubectl' [lifecycle]=etcd-3.6 [monitoring]=etcd-3.6 [packages]=helm
-  [salvage]=etcd-3.6 [runbooks]='etcd-3.6 versitygw' [recovery]='etcd-3.6 versitygw helm'
+  [salvage]=etcd-3.6 [appliance]=etcd-3.6 [runbooks]='etcd-3.6 versitygw' [recovery]='etcd-3.6 versitygw helm'
   [kube]='etcd-3.6 kube-apiserver kube-controller-manager kubectl helm'
   [common]='etcd-3.6 etcd-3.5 etcd-suites' [e2e]='etcd-3.6 etcd-3.5 etcd-suites'
 )

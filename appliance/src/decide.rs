@@ -19,7 +19,7 @@ mod view;
 pub(crate) use readiness::DIVERGED;
 pub(crate) use view::{History, Silence, VaultState, View};
 
-use crate::state::{Data, Disk, MemberState, Peer, Record, Server, Source, Unchecked};
+use crate::state::{Data, Disk, MemberState, Peer, Position, Record, Server, Source};
 
 /// What a person can do if a recovery cannot read the vault.
 pub(crate) const IF_DAMAGED: &str = "If the vault is damaged, mend it with `holdfast vault copy \
@@ -34,18 +34,20 @@ const REPLACED: &str = "the vault has a cluster that has replaced it";
 pub(crate) enum Step {
     /// The decision needs the vault.
     ReadVault,
-    /// The server has a quorum.
-    Serve,
+    /// It is ready. With its position, if the quorum is a checked one.
+    Serve(Option<Position>),
     /// Nothing, until this has happened.
     Wait(String),
     /// Nothing, until a person has answered this.
     Ask(String),
     /// Nothing: a person has taken the member out.
     Idle,
-    /// Records what is known of its start, and starts the server on its data.
-    Start(Option<Unchecked>),
-    /// Records what has become known of its start.
-    Checked(Option<Unchecked>),
+    /// Records an unchecked start at this position, and starts the server on its data.
+    Start(Position),
+    /// Records that its start is unchecked, and counts as one at this position.
+    Unchecked(Position),
+    /// Records that it is checked, beside these processes.
+    Checked(Vec<u64>),
     /// Compares its running server with that of this member.
     CompareWith(String),
     /// Stops the server.

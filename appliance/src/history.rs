@@ -1,10 +1,11 @@
-//! Compares a server that has started without the vault's consent with the vault, as soon as the
-//! store answers. That has no time limit, and holds up no step.
+//! Compares a server whose start is unchecked with the vault, as soon as the store answers.
+//! That has no time limit, and holds up no step.
 
 use crate::backups::Backups;
 use crate::context::{Context, describe};
 use crate::decide::History;
 use crate::state::Server;
+use crate::status::Current;
 use anyhow::anyhow;
 use holdfast_agent::etcd::continuity::Continuity;
 use holdfast_agent::etcd::member_data::continuity;
@@ -14,16 +15,20 @@ use tokio::time::sleep;
 /// How often it looks whether the server has a quorum.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// Ends once the result is in the context. A server starts only once in a process.
+/// Never ends.
 pub(crate) async fn check(context: &Context) {
-    context.status.wait_for(|current| current.server.is_some()).await;
-    while context.status.get().state.record.unchecked.is_some() {
+    loop {
+        let is_due = |current: &Current| {
+            current.state.record.unchecked.is_some() && context.history.get().is_none()
+        };
+        context.status.wait_for(is_due).await;
         match compare(context).await {
             Ok(None) => sleep(PAUSE).await,
+            // A result counts only for the check in which it was found.
+            Ok(_) if context.status.get().state.record.unchecked.is_none() => {}
             Ok(history) => {
                 context.history.set(history);
                 context.wake.notify_one();
-                return;
             }
             // The agent reports a store that is away.
             Err(error) => {
@@ -53,6 +58,10 @@ async fn compare(context: &Context) -> anyhow::Result<Option<History>> {
     }
     let address = (data.member_id, &own.client_urls[..]);
     let found = continuity(&context.settings.agent.etcd, address, &backups.vault).await;
+    // Neither a damaged log nor a wrong login keeps a current start unchecked.
+    if found.is_err() && own.record.unchecked.is_some_and(|start| start.reaches(vault.position())) {
+        return Ok(Some(History::Continues));
+    }
     Ok(Some(match found.map_err(|reason| anyhow!(reason))? {
         Continuity::Differs(reason) => {
             tracing::error!(reason, "The data does not continue the vault's.");
@@ -62,7 +71,9 @@ async fn compare(context: &Context) -> anyhow::Result<Option<History>> {
         Continuity::Continues { compact_revision, .. }
             if vault.damage.is_none() && compact_revision > vault.revision =>
         {
-            History::Compacted(vault.revision)
+            let epochs = backups.vault.head().log_epochs().iter();
+            let own = epochs.rev().find(|epoch| epoch.after_revision < vault.revision);
+            History::Compacted(vault.revision, own.map(|epoch| epoch.epoch))
         }
         Continuity::Continues { .. } => History::Continues,
     }))

@@ -7,7 +7,9 @@ use crate::join::{self, Learner};
 use crate::process::{RESTART_PAUSE, termination};
 use crate::settings::{MAX_MEMBERS, Settings};
 use crate::sidecar::{Sidecar, report_alarm};
-use crate::state::{Comparison, Data, Disk, MemberState, Promise, Record, Server, Source, VERSION};
+use crate::state::{
+    Comparison, Data, Disk, MemberState, Position, Promise, Record, Server, Source, VERSION,
+};
 use crate::status::{Phase, Status};
 use crate::{authentication, commands, history, seed, server, survey, volume};
 use anyhow::{Context as _, bail, ensure};
@@ -172,7 +174,7 @@ async fn store_last_writes(context: &Context) -> anyhow::Result<()> {
     if is_behind(&backups) {
         // After a compaction, the vault would take old data for a continuation.
         ensure!(
-            view.own.record.unchecked.is_none_or(|own| { own.start.revision >= stored.revision }),
+            view.own.record.unchecked.is_none_or(|own| { own.revision >= stored.revision }),
             "it is not known whether its data continues the vault's"
         );
         let ids = (data.cluster_id, data.member_id);
@@ -232,14 +234,20 @@ impl Member {
             self.open_volume(&own).await?;
         }
         let (view, step) = survey::next_step(&context).await;
-        self.step = Some(step.clone());
+        // A new position is no reason to survey more often.
+        self.step = Some(if let Step::Serve(_) = step { Step::Serve(None) } else { step.clone() });
         self.uncompared_since.take_if(|_| !matches!(step, Step::CompareWith(_)));
         if !self.confirmation.allows(&view, &step) {
             return Ok(ControlFlow::Continue(()));
         }
         match &step {
             Step::ReadVault => {}
-            Step::Serve => self.serve(view.own.data().map_or(0, |data| data.cluster_id)).await?,
+            Step::Serve(checked) => {
+                if let Some(position) = *checked {
+                    status.update(|current| current.state.checked_position = position);
+                }
+                self.serve(view.own.data().map_or(0, |data| data.cluster_id)).await?;
+            }
             Step::Wait(what) => status.announce(Phase::Waiting, format!("waits for {what}")),
             Step::Ask(question) => {
                 status.update(|current| current.state.has_majority = false);
@@ -249,15 +257,17 @@ impl Member {
                 Phase::Left,
                 "has left the cluster; `holdfast member join` brings it back",
             ),
-            Step::Start(unchecked) => {
+            Step::Start(start) => {
                 status.announce(Phase::Starting, "starts on its data");
-                if *unchecked != view.own.record.unchecked {
-                    context.save(Record { unchecked: *unchecked, ..view.own.record.clone() })?;
-                }
+                context.save(Record { unchecked: Some(*start), ..view.own.record.clone() })?;
+                status.update(|current| current.state.checked_position = *start);
                 self.start(view.own.data().cloned().unwrap_or_default(), None).await;
             }
-            Step::Checked(unchecked) => {
-                context.save(Record { unchecked: *unchecked, ..status.get().state.record })?;
+            Step::Unchecked(start) => self.note_unchecked(Some(*start)),
+            Step::Checked(processes) => {
+                status.update(|current| current.state.checked_with.clone_from(processes));
+                self.note_unchecked(None);
+                context.history.set(None);
             }
             Step::CompareWith(name) => self.compare_with(&view, name).await,
             Step::Stop => {
@@ -336,6 +346,15 @@ impl Member {
             (current.state.disk, current.state.compared_with) = (disk, Some(position));
         });
         Ok(())
+    }
+
+    /// A full disk must not make the member unready.
+    fn note_unchecked(&self, unchecked: Option<Position>) {
+        let status = &self.context.status;
+        status.update(|current| current.state.record = current.state.with_unchecked(unchecked));
+        if let Err(error) = self.context.save(status.get().state.record) {
+            tracing::error!(error = describe(&error), "Cannot record what is known of its start.");
+        }
     }
 
     /// A comparison that keeps failing, as with a wrong login, must not keep the member unready.

@@ -31,8 +31,12 @@ pub(crate) struct Record {
     /// What its join has found, if the members had different data. It is not ready on this data.
     pub(crate) difference: Option<String>,
     pub(crate) last_recovery: Option<LastRecovery>,
-    /// Set while nothing has shown that its data continues the vault's.
-    pub(crate) unchecked: Option<Unchecked>,
+    /// Set from a start until its data is known to continue the vault's: the highest position at
+    /// which a member with this data has started.
+    pub(crate) unchecked: Option<Position>,
+    /// If it became unchecked while it ran: the last epoch of the log that its agent had written.
+    /// That epoch has only what this member has, however far it goes on.
+    pub(crate) logged_epoch: Option<u64>,
 }
 
 /// A place in the history of one cluster.
@@ -40,16 +44,6 @@ pub(crate) struct Record {
 pub(crate) struct Position {
     pub(crate) revision: i64,
     pub(crate) index: u64,
-}
-
-/// A start that may have been one on old data.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Unchecked {
-    /// The highest position that a member with this data is known to have had before the start.
-    pub(crate) start: Position,
-    /// The process of a checked member, and its position at that time. That counts once the two
-    /// have the same data.
-    pub(crate) beside: Option<(u64, Position)>,
 }
 
 /// A member's consent to one attempt at a new cluster.
@@ -123,6 +117,15 @@ pub(crate) struct MemberState {
     /// While its server is stopped: the vault's cluster and position, as it has last read them.
     #[serde(default)]
     pub(crate) floor: Option<(u64, Position)>,
+    /// Its position at its start, or when it last served in a checked quorum.
+    #[serde(skip)]
+    pub(crate) checked_position: Position,
+    /// The last epoch of the log that its agent has written.
+    #[serde(skip)]
+    pub(crate) epoch: Option<u64>,
+    /// The processes that served when its start became checked.
+    #[serde(default)]
+    pub(crate) checked_with: Vec<u64>,
     /// Random for each process. 0: the member is of an earlier release.
     #[serde(default)]
     pub(crate) process_id: u64,
@@ -185,6 +188,10 @@ pub(crate) struct Data {
     pub(crate) is_partial: bool,
     /// Whether the comparison with the vault has found other records.
     pub(crate) differs: bool,
+    /// Whether it has started with less than the vault has, and a compaction has left nothing to
+    /// compare.
+    #[serde(default)]
+    pub(crate) is_hidden: bool,
     /// The revision and the index after the entries that only other members could confirm.
     #[serde(default)]
     pub(crate) unconfirmed: Option<(i64, u64)>,
@@ -319,6 +326,13 @@ impl MemberState {
         let data = self.usable()?;
         let entry = data.members.iter().find(|member| member.id == data.member_id)?;
         (!self.is_at(entry)).then(|| format!("the member at {}", entry.peer_urls.join(", ")))
+    }
+
+    /// Its record once its running server is checked, or else counts as started at this position.
+    pub(crate) fn with_unchecked(&self, unchecked: Option<Position>) -> Record {
+        let earlier = &self.record;
+        let epoch = if earlier.unchecked.is_none() { self.epoch } else { earlier.logged_epoch };
+        Record { unchecked, logged_epoch: unchecked.and(epoch), ..earlier.clone() }
     }
 
     /// Its record once its data is retired. The volume is its own from then on.

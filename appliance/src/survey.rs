@@ -46,7 +46,10 @@ pub(crate) async fn members(context: &Context) -> View {
     let agent = AgentState::load(&context.settings.agent.state_directory).unwrap_or_default();
     let outvoted = agent.failed_members.into_iter().filter(|member| member.has_diverged());
     let outvoted = outvoted.map(|member| member.member_id).collect();
-    context.status.update(|current| current.state.outvoted = outvoted);
+    let epoch = agent.followed.map(|mark| mark.epoch).filter(|epoch| *epoch > 0);
+    context
+        .status
+        .update(|current| (current.state.outvoted, current.state.epoch) = (outvoted, epoch));
     let mut view = View {
         history: context.history.get(),
         own: context.status.state().await,

@@ -77,9 +77,8 @@ pub(crate) async fn examine(
     {
         return Ok(Disk::Empty);
     }
-    // After an unchecked start, a compaction hides whether it has the vault's records.
     let is_hidden = |stored: i64| {
-        record.unchecked.is_some_and(|own| own.start.revision < stored)
+        record.unchecked.is_some_and(|own| own.revision < stored)
             && member.compact_revision() > stored
     };
     let (is_partial, candidate) = (!is_whole(report), member.candidate(""));
@@ -93,11 +92,10 @@ pub(crate) async fn examine(
         damage: report.damage.first().cloned().or_else(without_log),
         is_partial,
         differs: match vault {
-            Some(state) if !is_partial => {
-                is_hidden(state.revision()) || member.differences(state).await? > 0
-            }
+            Some(state) if !is_partial => member.differences(state).await? > 0,
             _ => false,
         },
+        is_hidden: vault.is_some_and(|state| is_hidden(state.revision())),
         unconfirmed: candidate.unconfirmed.map(|end| (end.revision, end.raft_index)),
         bound: (candidate.bound.revision, candidate.bound.raft_index),
         last_entry: candidate.last_entry,

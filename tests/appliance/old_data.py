@@ -1,9 +1,11 @@
 """Volumes that return from disk snapshots, and other things that look sound."""
 
+import json
+import os
 import shutil
 import signal
 
-from members import Cluster, Member, start, stop, wait_for, wipe
+from members import Cluster, Member, children, start, stop, wait_for, wipe
 
 
 def copy(*members: Member) -> None:
@@ -84,6 +86,44 @@ def old_majority_beside_a_sound_member() -> None:
         assert all(keys <= member.keys() and "apart" not in member.keys() for member in old)
 
 
+def restart_beside_a_spool() -> None:
+    """No volume is old. The vault gets later writes than the starts had, which are compacted."""
+    cluster = Cluster(3)
+    members, before = cluster.begin(), cluster.id()
+    cluster.stored()
+
+    def writers() -> list[Member]:
+        states = {member: member.volume / "agent/agent.json" for member in members}
+        return [member for member, path in states.items()
+                if path.exists() and json.loads(path.read_text()).get("followed", {}).get("epoch")]
+
+    wait_for("the log's writer", writers)
+    writer = max(writers(), key=lambda member: member.log.read_text().count("Took over"))
+    others = [member for member in members if member is not writer]
+    agent = writer.child("\0agent\0")
+    with cluster.store_away():
+        stop(*others)
+        start(*others)
+        cluster.heals(set())
+        spool, began = writer.volume / "agent/log", len(cluster.writes)
+        for _ in range(2):
+            known = set(spool.glob("*/*"))
+            wait_for("the spool", lambda known=known: set(spool.glob("*/*")) - known)
+        os.kill(agent, signal.SIGSTOP)
+        cluster.takes_writes()
+        wait_for("the compaction", lambda: writer.call("kv/compaction", revision=cluster.writes[-2][1]))
+        pids = [children(member.process.pid)[0] for member in members if member.process]
+        for pid in pids:
+            os.kill(pid, signal.SIGSTOP)
+    os.kill(agent, signal.SIGCONT)
+    writer.retries("get", cluster.writes[began - 1][0])
+    for pid in pids:
+        os.kill(pid, signal.SIGCONT)
+    wait_for("the checks", lambda: all('"unchecked":null' in one.state() for one in members))
+    cluster.heals(set())
+    assert cluster.id() == before
+
+
 def former_sole_voter() -> None:
     cluster = Cluster(1)
     (first,) = cluster.begin()
@@ -133,4 +173,4 @@ def twin_of_an_idle_cluster() -> None:
 
 OLD_DATA = [old_volumes, old_volumes_and_a_late_store, old_volumes_that_compact_without_the_store,
             old_majority_beside_a_sound_member, former_sole_voter, abandoned_learner,
-            twin_of_an_idle_cluster]
+            twin_of_an_idle_cluster, restart_beside_a_spool]

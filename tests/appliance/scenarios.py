@@ -224,7 +224,7 @@ def declared_lost() -> None:
         with cluster.store_away():
             start(second, third)
             wait_for("the old cluster", lambda: second.is_ready() and third.is_ready())
-        wait_for("its end", lambda: second.command("member", "status").stdout.count("retired") == 2)
+        wait_for("its end", lambda: "retired" in second.command("member", "status").stdout)
         second.says("an answer from m0")
     first.start()
     cluster.heals(keys)
@@ -498,6 +498,10 @@ def different_data() -> None:
     cluster.members = [first, second, third]
     second.start()
     wait_for("the second member", second.is_ready)
+    # The comparison with the vault's last records must not be the one that finds it.
+    for _ in range(3):
+        cluster.takes_writes()
+    cluster.stored()
     stop(second, how=signal.SIGTERM)
     database = second.files / "snap/db"
     database.write_bytes(database.read_bytes().replace(b"right value", b"wrong value"))

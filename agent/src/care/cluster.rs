@@ -1,6 +1,7 @@
 //! What the members have answered. No input or output happens here.
 
 use crate::etcd::member::alarmed_members;
+pub(crate) use crate::etcd::needed_room;
 use crate::etcd::scrape::Scrape;
 use holdfast_api::etcdserverpb::{Member, StatusResponse};
 use holdfast_restore::text;
@@ -45,11 +46,6 @@ pub(crate) enum Pressure {
     High,
     Urgent,
     NoSpace,
-}
-
-/// The free disk space for a copy of a database, and for the WAL files meanwhile.
-pub(crate) fn needed_room(database_bytes: u64) -> u64 {
-    (database_bytes / 5).saturating_mul(6).saturating_add(128 << 20)
 }
 
 /// 0 if `whole` is 0.

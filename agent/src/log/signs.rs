@@ -1,9 +1,9 @@
 //! Tells a living writer of the log from one whose spool only runs empty. No input or output
 //! happens here.
 //!
-//! An object that is new by this machine's or the store's clock shows life at once, but the writer's
-//! clock may differ. The pace needs no common clock: a living writer's objects arrive exactly as
-//! fast as its time passes, and those of a backlog do so only by chance.
+//! An object that is new by this machine's or the store's clock shows life at once, but the
+//! writer's clock may differ. The pace needs no common clock: a living writer's objects arrive
+//! exactly as fast as its time passes, and those of a backlog do so only by chance.
 
 use holdfast_policies::duration::millis;
 use holdfast_vault::proto::LogObject;

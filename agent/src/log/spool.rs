@@ -7,7 +7,7 @@
 //! The newest stored objects can stay in memory. A replica that is behind them when the store goes
 //! away could get them nowhere else, and the log after a hole is of no use to it.
 
-use crate::care::needed_room;
+use crate::etcd::needed_room;
 use bytes::Bytes;
 use holdfast_core::datadir::db_path;
 use holdfast_core::disk::free_bytes;

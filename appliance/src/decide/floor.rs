@@ -2,12 +2,14 @@
 //!
 //! What the vault has, or any member has applied, was committed. So most voters of a healthy
 //! cluster have it in their logs: it is the floor. A member that cannot know the floor starts all
-//! the same, and its record says so until its data is known to continue the vault's.
+//! the same. Every start is unchecked until the data is known to continue the vault's, or to be
+//! that of a majority of checked members.
 
 use super::{History, REPLACED, Step, View};
-use crate::state::{Comparison, Data, MemberState, Position, Server, Unchecked};
+use crate::state::{Comparison, Data, MemberState, Position, Server};
 
-const DIFFERS: &str = "it has started on old data, and lacks writes that the vault has";
+const HIDDEN: &str = "it has started with less than the vault has, and has compacted what would tell whether it has caught up";
+const DIFFERS: &str = "it has started without writes that the vault has, or with other ones";
 
 /// The vault's position, if it holds this cluster. Without the store, another member may know it.
 fn of_vault(view: &View, cluster_id: u64) -> Option<Position> {
@@ -31,15 +33,18 @@ pub(super) fn may_vote(view: &View, member: &MemberState, data: &Data) -> bool {
     let holders = holders(view, data.cluster_id);
     // What a member has applied after an unchecked start may belong to another history.
     let applied = holders.clone().map(|(member, data)| {
-        let start = member.record.unchecked.map(|unchecked| unchecked.start);
-        start.filter(|start| !start.reaches(data.applied())).unwrap_or(data.applied())
+        member
+            .record
+            .unchecked
+            .filter(|start| !start.reaches(data.applied()))
+            .unwrap_or(data.applied())
     });
     let floors = Vec::from_iter(applied.chain(of_vault(view, data.cluster_id)));
     let is_below = |member: &MemberState, data: &Data| {
         let end = match (member.server, member.record.unchecked) {
             (Server::Stopped, _) => data.end(),
             // A running server does not tell the end of its log.
-            (_, Some(unchecked)) => unchecked.start.max(data.applied()),
+            (_, Some(start)) => start.max(data.applied()),
             (_, None) => return false,
         };
         !floors.iter().all(|floor| end.reaches(*floor))
@@ -57,35 +62,19 @@ pub(super) fn may_vote(view: &View, member: &MemberState, data: &Data) -> bool {
     newest.is_some_and(|newest| are_few(newest) && are_few(data))
 }
 
-/// The start of sound data. It is checked if the vault has no more than that data has applied.
+/// An earlier start that is still unchecked counts, unless the files are older than the record.
 pub(super) fn start(view: &View, data: &Data) -> Step {
-    let is_current = view.vault().is_some_and(|vault| {
-        vault.cluster_id != data.cluster_id || data.applied().reaches(vault.position())
-    });
-    let earlier = view.own.record.unchecked;
-    let checked = holders(view, data.cluster_id).filter(|(member, other)| {
-        member.record.unchecked.is_none()
-            && (member.server != Server::Serving || has_checked_quorum(view, other))
-    });
-    let newest = checked.max_by_key(|(_, other)| other.applied());
-    let beside = newest.map(|(member, other)| (member.process(), other.applied()));
-    let now = Unchecked { start: data.end(), beside };
-    Step::Start(match earlier {
-        // Its files may be older than the record.
-        Some(earlier) => Some(Unchecked { start: earlier.start.min(now.start), beside }),
-        None => (!is_current).then_some(now),
-    })
+    Step::Start(view.own.record.unchecked.map_or(data.end(), |earlier| earlier.min(data.end())))
 }
 
 /// What a member knows of the data that it gets by joining `cluster`.
-pub(super) fn of_joiner(view: &View, cluster: &Data) -> Option<Unchecked> {
-    let start = best_start(view).unwrap_or_default();
-    (!has_checked_quorum(view, cluster)).then_some(Unchecked { start, beside: None })
+pub(super) fn of_joiner(view: &View, cluster: &Data) -> Option<Position> {
+    (!has_checked_quorum(view, cluster)).then(|| best_start(view).unwrap_or_default())
 }
 
 /// Of the members that serve with an unchecked start.
 fn best_start(view: &View) -> Option<Position> {
-    view.serving().filter_map(|(member, _)| Some(member.record.unchecked?.start)).max()
+    view.serving().filter_map(|(member, _)| member.record.unchecked).max()
 }
 
 /// Stopped data that has gone on after an unchecked start may be beyond the floor, and still lack
@@ -93,7 +82,7 @@ fn best_start(view: &View) -> Option<Position> {
 pub(super) fn check_own_data(view: &View) -> Option<Step> {
     let (own, data) =
         (&view.own, view.own.usable().filter(|_| view.own.server == Server::Stopped)?);
-    let start = own.record.unchecked?.start.revision;
+    let start = own.record.unchecked?.revision;
     if data.differs {
         return Some(Step::Retire(DIFFERS));
     }
@@ -139,9 +128,10 @@ pub(super) fn check_quorum(view: &View, member: &MemberState, cluster: &Data) ->
     }
     let own = own.filter(|own| !cluster.applied().reaches(*own))?;
     Some(Step::Ask(format!(
-        "{} serves revision {}, but this member has revision {} and later entries, so the others may \
-         have started on old data. To give those writes up, run `holdfast member join` here. To keep \
-         them, stop the others, and run `holdfast member recover --survivor` with --lost here",
+        "{} serves revision {}, but this member has revision {} and later entries, so the others \
+         may have started on old data. To give those writes up, run `holdfast member join` here. \
+         To keep them, stop the others, and run `holdfast member recover --survivor` with --lost \
+         here",
         member.name, cluster.revision, own.revision
     )))
 }
@@ -152,26 +142,47 @@ pub(super) fn check_start(
     view: &View,
     data: &Data,
     fellows: &[(&MemberState, Option<&Comparison>)],
-    has_majority: bool,
 ) -> Option<Step> {
-    let own = view.own.record.unchecked?;
+    let Some(own) = view.own.record.unchecked else {
+        // This member may only have lagged, and now follow members with old data.
+        let is_new = |member: &MemberState| {
+            member.record.unchecked.is_some() && !view.own.checked_with.contains(&member.process())
+        };
+        let is_unchecked =
+            fellows.iter().any(|(member, _)| is_new(member)) && !has_checked_quorum(view, data);
+        return is_unchecked.then_some(Step::Unchecked(view.own.checked_position));
+    };
+    let checked = || Step::Checked(fellows.iter().map(|(member, _)| member.process()).collect());
     let equal = fellows.iter().filter(|(_, result)| *result == Some(&Comparison::Equal));
     let equal = Vec::from_iter(equal.map(|(member, _)| *member));
-    if equal.iter().any(|member| member.record.unchecked.is_none())
-        && has_checked_quorum(view, data)
+    let mut witnesses = equal.iter().filter(|member| member.record.unchecked.is_none()).peekable();
+    let has_witness = witnesses.peek().is_some();
+    if has_witness && has_checked_quorum(view, data)
+        || witnesses.any(|member| member.checked_with.contains(&view.own.process()))
     {
-        return Some(Step::Checked(None));
+        return Some(checked());
     }
-    let beside = own.beside.filter(|(id, _)| equal.iter().any(|member| member.process() == *id));
-    let starts = equal.iter().filter_map(|member| Some(member.record.unchecked?.start));
-    let start = starts.chain(beside.map(|(_, position)| position)).fold(own.start, Position::max);
-    if start != own.start {
-        return Some(Step::Checked(Some(Unchecked { start, ..own })));
+    let better = equal.iter().filter_map(|member| member.record.unchecked).max();
+    if let Some(better) = better.filter(|start| *start > own) {
+        return Some(Step::Unchecked(better));
     }
     match view.history? {
-        History::Continues => Some(Step::Checked(None)),
-        History::Compacted(end) if own.start.revision >= end => Some(Step::Checked(None)),
-        History::Compacted(_) => has_majority.then_some(Step::Retire(DIFFERS)),
+        History::Continues => Some(checked()),
+        History::Compacted(end, _) if own.revision >= end => Some(checked()),
+        // Either the start was old, or an agent that ran on has added to the vault since.
+        History::Compacted(_, epoch) => {
+            let has_logged =
+                |member: &MemberState| epoch.is_some() && member.record.logged_epoch == epoch;
+            if has_logged(&view.own) || equal.iter().any(|member| has_logged(member)) {
+                return Some(checked());
+            }
+            if let Some((other, _)) = fellows.iter().find(|(_, result)| result.is_none()) {
+                return Some(Step::CompareWith(other.name.clone()));
+            }
+            // A checked member is about to check again, for this one too.
+            let is_settled = !has_witness && (equal.len() + 1) * 2 > data.voters().count();
+            is_settled.then_some(Step::Retire(HIDDEN))
+        }
         History::Differs => Some(Step::Retire(DIFFERS)),
         History::Replaced => Some(Step::Retire(REPLACED)),
     }
@@ -180,5 +191,5 @@ pub(super) fn check_start(
 /// Whether another member has read the vault, and found more than this one has started with.
 pub(super) fn is_doubted(view: &View, data: &Data) -> bool {
     let (own, floor) = (view.own.record.unchecked, of_vault(view, data.cluster_id));
-    own.zip(floor).is_some_and(|(own, floor)| !own.start.reaches(floor))
+    own.zip(floor).is_some_and(|(own, floor)| !own.reaches(floor))
 }

@@ -37,7 +37,7 @@ pub(super) fn decide(view: &View, data: &Data) -> Step {
     if let Some(next) = next.max_by_key(|member| member.is_ready).filter(|_| !has_majority) {
         return Step::CompareWith(next.name.clone());
     }
-    if let Some(step) = floor::check_start(view, data, &fellows, has_majority) {
+    if let Some(step) = floor::check_start(view, data, &fellows) {
         return step;
     }
     let is_checked = |list| floor::has_checked_quorum(view, list);
@@ -75,5 +75,5 @@ pub(super) fn decide(view: &View, data: &Data) -> Step {
             "the vault, which has more than this member has started with".to_owned(),
         );
     }
-    Step::Serve
+    Step::Serve(is_checked(data).then(|| data.applied()))
 }

@@ -211,11 +211,14 @@ fn choose<'a>(view: &'a View, vault: &VaultState) -> Checked<(&'a MemberState, S
     let cluster_id =
         survivor.filter(|_| !vault.has_data).map_or(vault.cluster_id, |(_, data)| data.cluster_id);
     if let Some((member, data)) =
-        exact().find(|(_, data)| data.differs || data.cluster_id != cluster_id)
+        exact().find(|(_, data)| data.differs || data.is_hidden || data.cluster_id != cluster_id)
     {
         return ask(format!(
-            "{} has revision {} of another history than the vault, which has revision {}. {CHOICES}",
-            member.name, data.revision, vault.revision
+            "{} has revision {} of another history than the vault, which has revision {}{}. {CHOICES}",
+            member.name,
+            data.revision,
+            vault.revision,
+            if data.is_hidden { ", or has compacted what would tell" } else { "" }
         ));
     }
     if let Some(choice) = &choice

@@ -81,11 +81,39 @@ fn run(world: &mut World, rounds: usize) -> Result<bool, String> {
     Ok(false)
 }
 
+/// Members restart while the store is away and an agent spools. Its upload may come first.
+fn restart_during_an_outage(world: &mut World, random: &mut Random) -> Result<(), String> {
+    let writer = random.below(world.size);
+    world.back_up(writer);
+    world.nodes.iter_mut().for_each(|node| node.reaches_store = false);
+    for _ in 0..=random.below(2) {
+        let restarting = Vec::from_iter(world.site(0).filter(|_| random.below(4) > 0));
+        restarting.into_iter().filter(|at| *at != writer).for_each(|at| world.crash(at));
+        for _ in 0..random.below(120) {
+            world.in_use().into_iter().try_for_each(|index| world.advance(index))?;
+        }
+        (0..random.below(5)).for_each(|_| world.write(writer));
+        world.back_up(writer);
+    }
+    (0..random.below(5)).for_each(|_| world.write(writer));
+    world.reconnect();
+    world.back_up(writer);
+    Ok(())
+}
+
 /// A person replaces the members that are not sound, or restores the vault if none is.
 fn answer(world: &mut World) {
     world.count("stalled");
     let (sound, others): (Vec<_>, Vec<_>) =
         world.in_use().into_iter().partition(|index| world.is_sound(*index));
+    if let Some(first) = sound.first() {
+        // Old volumes may list a member that has left.
+        let names = world.nodes[*first].state.configured.clone();
+        world.change_members(*first, None, |members| {
+            let gone = members.iter().position(|peer| !names.contains_key(&peer.name));
+            gone.map(|place| members.remove(place)).is_some()
+        });
+    }
     for index in others {
         let state = &mut world.nodes[index].state;
         match sound.first() {
@@ -127,7 +155,7 @@ fn simulate(seed: u64, flaw: Option<Flaw>) -> Result<BTreeMap<&'static str, u64>
         let all = world.in_use();
         let count = all.len();
         // One member may be much slower than the others, and so may its store.
-        let (slow, length) = (random.below(count * 2), [2, 15, 90][random.below(3)] * count);
+        let (slow, length) = (random.below(count * 2), [2, 15, 60][random.below(3)] * count);
         for _ in 0..random.below(length) {
             // Faults are likelier while a seed or a learner changes its files.
             if world.nodes.iter().any(|node| {
@@ -146,11 +174,17 @@ fn simulate(seed: u64, flaw: Option<Flaw>) -> Result<BTreeMap<&'static str, u64>
                 _ => (0..=random.below(2 * count + 2)).try_for_each(|_| world.advance(index))?,
             }
         }
-        if extras.sets_back && random.below(3) == 0 {
+        if world.has_had("set back") && random.below(3) == 0 {
+            if random.below(2) == 0 {
+                world.reconnect();
+            }
             for _ in 0..12 * (count + 3) {
                 world.in_use().into_iter().try_for_each(|index| world.advance(index))?;
             }
             world.check_ready_members()?;
+        }
+        if random.below(8) == 0 {
+            restart_during_an_outage(world, &mut random)?;
         }
         // Without a pause, few clusters would be old enough to have old copies.
         if extras.sets_back && random.below(3) == 0 {
@@ -168,13 +202,17 @@ fn simulate(seed: u64, flaw: Option<Flaw>) -> Result<BTreeMap<&'static str, u64>
     }
     world.reconnect();
     let may_ask = rival == Rival::Twin
-        || ["partial", "set back", "resized"].iter().any(|event| world.has_had(event));
-    for _ in 0..if may_ask { 4 } else { 1 } {
+        || ["partial", "set back", "resized", "stopped for want of a witness"]
+            .iter()
+            .any(|event| world.has_had(event));
+    for attempt in 0..if may_ask { 4 } else { 1 } {
+        if attempt > 0 {
+            answer(world);
+        }
         if run(world, 600)? {
             world.check_ready_members()?;
             return Ok(std::mem::take(&mut world.events));
         }
-        answer(world);
     }
     Err(format!(
         "it does not heal: {:#?}",
@@ -189,14 +227,8 @@ fn one_cluster_serves_no_stored_write_is_lost_and_it_heals() {
         (variable("PROPTEST_RNG_SEED").unwrap_or(0), variable("SCHEDULES").unwrap_or(300));
     let mut totals = BTreeMap::new();
     for seed in (0..count).map(|offset| first.wrapping_add(offset)) {
-        let events = simulate(seed, None).unwrap_or_else(|failure| {
-            println!(
-                "FAIL seed {seed}: {}",
-                if count == 1 { &failure } else { &failure[..failure.len().min(110)] }
-                    .replace('\n', " ")
-            );
-            BTreeMap::new()
-        });
+        let events =
+            simulate(seed, None).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
         events.into_iter().for_each(|(event, times)| *totals.entry(event).or_insert(0) += times);
     }
     println!("{count} schedules from seed {first}: {totals:?}");
@@ -257,15 +289,15 @@ fn a_cluster_that_was_declared_lost_ends_when_it_reaches_the_vault() {
 fn it_fails_without_any_one_of_its_guards() {
     // Each search begins at a seed that is known to fail, and goes on if the model has changed.
     for (flaw, first, expected) in [
-        (Flaw::NoPromise, 35, "two clusters"),
-        (Flaw::ForgottenPromise, 802, "two clusters"),
-        (Flaw::NoClaim, 669, "two clusters"),
-        (Flaw::SilenceIsEmptiness, 32, "two clusters"),
-        (Flaw::NoSurvivor, 0, "a write is lost"),
-        (Flaw::NoFloor, 0, "old data serves"),
-        (Flaw::NoLateCheck, 0, "old data serves"),
-        (Flaw::NoComparison, 0, "ready members differ"),
-        (Flaw::IdleIsDead, 0, "a twin takes the vault"),
+        (Flaw::NoPromise, 107, "two clusters"),
+        (Flaw::ForgottenPromise, 5199, "two clusters"),
+        (Flaw::NoClaim, 1542, "two clusters"),
+        (Flaw::SilenceIsEmptiness, 91, "two clusters"),
+        (Flaw::NoSurvivor, 34, "a write is lost"),
+        (Flaw::NoFloor, 5, "old data serves"),
+        (Flaw::NoLateCheck, 5, "old data serves"),
+        (Flaw::NoComparison, 808, "ready members differ"),
+        (Flaw::IdleIsDead, 57, "a twin takes the vault"),
     ] {
         let fails =
             |seed: &u64| simulate(*seed, Some(flaw)).is_err_and(|text| text.starts_with(expected));

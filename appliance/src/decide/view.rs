@@ -34,8 +34,8 @@ pub(crate) enum History {
     Continues,
     /// It lacks them, or has others.
     Differs,
-    /// It has compacted the vault's last revision, which is this one.
-    Compacted(i64),
+    /// It has compacted the vault's last revision: this one, from this epoch of the log.
+    Compacted(i64, Option<u64>),
     /// A recovery has replaced its cluster.
     Replaced,
 }

@@ -1,7 +1,7 @@
 //! Upstream's etcd as a child that dies with the member's process.
 //!
-//! It has the peer port, so the member's pages move to a port of their own. What it knows comes from
-//! its metrics and its member list, which need neither a quorum nor a login.
+//! It has the peer port, so the member's pages move to a port of their own. What it knows comes
+//! from its metrics and its member list, which need neither a quorum nor a login.
 
 use super::{Answer, End, READ_TIMEOUT, Running, state_url};
 use crate::context::Context;
@@ -30,6 +30,8 @@ const COMMAND: &str = "HOLDFAST_RUN_SERVER";
 const VERSIONS: std::ops::Range<[u16; 3]> = [3, 5, 12]..[3, 8, 0];
 /// In the panic of a follower whose log is shorter than the leader remembers.
 const LOST_ENTRIES: &str = "Was the raft log corrupted, truncated, or lost?";
+/// After this time, an etcd that does not stop is killed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// A longer line of its log is passed on in parts.
 const MAX_LINE_BYTES: u64 = 1 << 16;
 
@@ -138,6 +140,9 @@ pub(super) async fn serve(
     };
     if let Some(pid) = etcd.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
         kill_process(pid, Signal::TERM)?;
+        if timeout(STOP_TIMEOUT, etcd.wait()).await.is_err() {
+            etcd.kill().await?;
+        }
     }
     let (exit, cause) = (etcd.wait().await?, cause.await?);
     pages.close().await;

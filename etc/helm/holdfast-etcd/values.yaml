@@ -89,7 +89,7 @@ flags: {}
 
 # Each member's volume. It holds the database, a copy for backups and one for drills, and data that
 # a recovery has moved aside. The claims stay after `helm uninstall`. To raise `size`, follow
-# docs/guide/appliance-chart.md.
+# docs/reference/appliance-chart.md.
 storage:
   size: 16Gi
   className: ""                   # the cluster's default

@@ -16,7 +16,7 @@ use holdfast_core::datadir;
 
 use super::{RecoverError, failed};
 
-/// Gives the user `root` this password and the role `root`. Changes nothing if authentication is on.
+/// Gives the user `root` this password and the role `root`, unless authentication is on.
 ///
 /// # Errors
 /// The database cannot be written, or the password is too long.

@@ -5,7 +5,7 @@ use super::raft::{Change, Log, values};
 use super::world::{Flaw, SITE, World};
 use crate::decide::tests::member;
 use crate::decide::{History, Joining, Seeding, Silence, Step, VaultState, View, decide};
-use crate::state::{Comparison, Data, Disk, Peer, Promise, Record, Server, Source, Unchecked};
+use crate::state::{Comparison, Data, Disk, Peer, Position, Promise, Record, Server, Source};
 use std::collections::BTreeMap;
 
 /// What a member's process does next.
@@ -58,8 +58,8 @@ impl World {
         self.check_one_cluster()
     }
 
-    /// Even while the vault's cluster is down, no other one may take a write. Old volumes may, until
-    /// the store answers.
+    /// Even while the vault's cluster is down, no other one may take a write. Old volumes may,
+    /// until the store answers.
     fn check_one_cluster(&self) -> Result<(), String> {
         for (index, node) in self.nodes.iter().enumerate() {
             let Some(id) = self.follows(index).filter(|id| *id != self.vault.cluster_id) else {
@@ -99,6 +99,26 @@ impl World {
                 Err(format!("old data serves: {index} has {keys:?}, and the vault had {owed:?}"))
             }
             _ => Ok(()),
+        }
+    }
+
+    /// Without old volumes, nobody has old data. Only the log's writer can prove that after a
+    /// compaction.
+    fn check_retirement(&mut self, index: usize, reason: &str) -> Result<(), String> {
+        if !reason.starts_with("it has started") || self.has_had("set back") {
+            return Ok(());
+        }
+        let has_writer = self.site(index).any(|other| {
+            let node = &self.nodes[other];
+            node.state.epoch == self.epochs.0
+                && node.leader.is_some()
+                && node.leader == self.nodes[index].leader
+        });
+        self.count("stopped for want of a witness");
+        if has_writer || !self.compacts {
+            Err(format!("a sound member stops: {reason}"))
+        } else {
+            Ok(())
         }
     }
 
@@ -147,21 +167,32 @@ impl World {
     fn take(&mut self, index: usize, step: Step) -> Result<Progress, String> {
         let (nonce, reaches_store) = (self.new_id(), self.nodes[index].reaches_store);
         let state = &mut self.nodes[index].state;
-        if !matches!(step, Step::Checked(_) | Step::CompareWith(_)) {
-            state.is_ready = step == Step::Serve;
+        if !matches!(step, Step::Checked(_) | Step::Unchecked(_) | Step::CompareWith(_)) {
+            state.is_ready = matches!(step, Step::Serve(_));
         }
         match step {
             Step::Wait(text) => state.activity = text,
             Step::Ask(text) => (state.activity, state.has_majority) = (text, false),
-            Step::Serve => state.has_majority = true,
-            Step::Start(unchecked) => {
-                self.record_start(index, unchecked.filter(|_| self.flaw != Some(Flaw::NoFloor)))?;
+            Step::Serve(checked) => {
+                state.has_majority = true;
+                state.checked_position = checked.unwrap_or(state.checked_position);
+            }
+            Step::Start(start) => {
+                state.checked_position = start;
+                self.record_start(index, Some(start).filter(|_| self.flaw != Some(Flaw::NoFloor)))?;
                 self.start(index);
             }
-            Step::Checked(unchecked) => self.record_start(index, unchecked)?,
+            Step::Unchecked(start) => self.record_start(index, Some(start))?,
+            Step::Checked(processes) => {
+                state.checked_with = processes;
+                self.record_start(index, None)?;
+            }
             Step::CompareWith(name) => self.compare_with(index, &name),
             Step::Stop => self.stop(index),
-            Step::Retire(_) => state.record = state.retired(None),
+            Step::Retire(reason) => {
+                state.record = state.retired(None);
+                self.check_retirement(index, reason)?;
+            }
             Step::Promise(lineage) => {
                 state.record = state.retired(Some(Promise { lineage, nonce, order: None }));
             }
@@ -180,8 +211,10 @@ impl World {
         Ok(Progress::Idle)
     }
 
-    fn record_start(&mut self, index: usize, unchecked: Option<Unchecked>) -> Result<(), String> {
-        self.nodes[index].state.record.unchecked = unchecked;
+    fn record_start(&mut self, index: usize, unchecked: Option<Position>) -> Result<(), String> {
+        let node = &mut self.nodes[index];
+        node.state.record = node.state.with_unchecked(unchecked);
+        node.history = node.history.filter(|_| unchecked.is_some());
         if unchecked.is_none() { self.check_floor(index) } else { Ok(()) }
     }
 
@@ -231,7 +264,7 @@ impl World {
             () if vault.cluster_id != data.cluster_id => History::Continues,
             () if !data.applied().reaches(vault.position()) => History::Differs,
             () if self.compacts && data.revision > vault.revision => {
-                History::Compacted(vault.revision)
+                History::Compacted(vault.revision, self.epochs.0)
             }
             () if keys.starts_with(&values(&self.stored, false)) => History::Continues,
             () => History::Differs,
@@ -304,8 +337,8 @@ impl World {
         })
     }
 
-    /// Nothing that the vault has may be lost. Unless volumes were set back, nor may anything that a
-    /// member of this site has applied.
+    /// Nothing that the vault has may be lost. Unless volumes were set back, nor may anything that
+    /// a member of this site has applied.
     fn check_writes(&self, index: usize, writes: &[u64], reached: i64) -> Result<(), String> {
         let old = self.vault.cluster_id;
         let disks = self.nodes[self.site(index)].iter().filter(|node| {
@@ -370,7 +403,7 @@ impl World {
         log.describe(&mut data, true);
         self.inherited.insert(cluster_id, writes);
         self.lost_ids.extend(seeding.has_lost_members.then_some(old));
-        self.stored.clear();
+        (self.stored, self.epochs) = Default::default();
         self.vault = VaultState {
             lineage: cluster_id.to_string(),
             has_data: true,

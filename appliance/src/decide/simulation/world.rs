@@ -53,6 +53,8 @@ pub(super) struct Node {
     pub(super) leader: Option<usize>,
     /// A disk snapshot of its volume.
     copies: Vec<(Record, Disk, Log)>,
+    /// While its agent writes the log: the entries that it has for the vault.
+    spool: Option<Log>,
     pub(super) is_up: bool,
     pub(super) partition: usize,
     pub(super) reaches_store: bool,
@@ -76,6 +78,8 @@ pub(super) struct World {
     pub(super) vault: VaultState,
     /// The entries of its cluster that the vault has.
     pub(super) stored: Vec<(u64, Change)>,
+    /// The epoch of the log that has the last of them, and the last epoch.
+    pub(super) epochs: (Option<u64>, Option<u64>),
     /// The clusters that the claim calls lost.
     pub(super) lost_ids: Vec<u64>,
     /// The clusters that may take writes beside the vault's: a person has called their members
@@ -151,18 +155,35 @@ impl World {
         self.commit(index, if value % 2 == 0 { Change::Key(value) } else { Change::User(value) });
     }
 
-    /// The agent stores what continues the vault.
+    /// The agent logs what continues the vault. It needs the store only to take the log over, and
+    /// uploads what it has spooled before it goes on.
     pub(super) fn back_up(&mut self, index: usize) {
+        let continues = |log: &Log, stored: &[(u64, Change)]| {
+            log.applied >= stored.len()
+                && values(log.committed(), true).starts_with(&values(stored, true))
+        };
         let node = &self.nodes[index];
-        if self.follows(index) == Some(self.vault.cluster_id)
-            && node.reaches_store
-            && node.state.is_ready
-            && node.log.applied >= self.stored.len()
-            && values(node.log.committed(), true).starts_with(&values(&self.stored, true))
-        {
-            self.stored = node.log.committed().to_vec();
-            self.vault.revision = node.log.revision_at(node.log.applied);
-            self.vault.raft_index = node.log.applied as u64;
+        if self.follows(index) != Some(self.vault.cluster_id) || !node.state.is_ready {
+            return;
+        }
+        let spooled = node.spool.clone().filter(|_| node.state.epoch == self.epochs.1);
+        if !continues(&node.log, spooled.as_ref().map_or(&self.stored, Log::committed)) {
+            return;
+        }
+        if spooled.is_none() {
+            if !node.reaches_store || self.compacts && node.state.record.unchecked.is_some() {
+                return;
+            }
+            self.epochs.1 = Some(self.new_id());
+            self.nodes[index].state.epoch = self.epochs.1;
+        }
+        let node = &mut self.nodes[index];
+        node.spool = Some(node.log.clone());
+        let log = spooled.filter(|log| log.applied > self.stored.len()).unwrap_or(node.log.clone());
+        if node.reaches_store {
+            (self.stored, self.epochs.0) = (log.committed().to_vec(), self.epochs.1);
+            self.vault.revision = log.revision_at(log.applied);
+            self.vault.raft_index = log.applied as u64;
             self.vault.members.clone_from(&node.state.configured);
         }
     }
@@ -179,7 +200,7 @@ impl World {
         let blank = member(index - site.start, 0..site.len(), &installation);
         node.state = MemberState { record, disk, ..blank };
         (node.is_up, node.is_asking, node.progress, node.confirmation) = Default::default();
-        (node.leader, node.history, node.owed) = Default::default();
+        (node.leader, node.history, node.owed, node.spool) = Default::default();
         self.elect();
     }
 
