@@ -19,7 +19,7 @@ mod view;
 pub(crate) use readiness::DIVERGED;
 pub(crate) use view::{History, Silence, VaultState, View};
 
-use crate::state::{Data, Disk, MemberState, Peer, Position, Record, Server, Source};
+use crate::state::{Data, Disk, MemberState, Peer, Record, Server, Source, Start};
 
 /// What a person can do if a recovery cannot read the vault.
 pub(crate) const IF_DAMAGED: &str = "If the vault is damaged, mend it with `holdfast vault copy \
@@ -35,7 +35,7 @@ pub(crate) enum Step {
     /// The decision needs the vault.
     ReadVault,
     /// It is ready. With its position, if the quorum is a checked one.
-    Serve(Option<Position>),
+    Serve(Option<Start>),
     /// Nothing, until this has happened.
     Wait(String),
     /// Nothing, until a person has answered this.
@@ -43,9 +43,9 @@ pub(crate) enum Step {
     /// Nothing: a person has taken the member out.
     Idle,
     /// Records an unchecked start at this position, and starts the server on its data.
-    Start(Position),
+    Start(Start),
     /// Records that its start is unchecked, and counts as one at this position.
-    Unchecked(Position),
+    Unchecked(Start),
     /// Records that it is checked, beside these processes.
     Checked(Vec<u64>),
     /// Compares its running server with that of this member.
@@ -241,8 +241,9 @@ fn is_expected(view: &View, entry: &Peer) -> bool {
     urls.any(|url| entry.peer_urls.contains(url))
 }
 
-/// Holds a promise or a new cluster back until two surveys in a row agree. The answers of one
-/// survey are of different moments; if none has changed in the next, all were true at once.
+/// Holds a promise, a new cluster or a stop for want of a witness back until two surveys in a row
+/// agree. The answers of one survey are of different moments; if none has changed in the next,
+/// all were true at once.
 #[derive(Default)]
 pub(crate) struct Confirmation(Option<(Step, Vec<Basis>)>);
 
@@ -253,7 +254,7 @@ impl Confirmation {
     /// Whether the step may be taken now. Every survey must pass through here.
     pub(crate) fn allows(&mut self, view: &View, step: &Step) -> bool {
         let before = self.0.take();
-        if !matches!(step, Step::Promise(_) | Step::Seed(_)) {
+        if !matches!(step, Step::Promise(_) | Step::Seed(_) | Step::Retire(floor::HIDDEN)) {
             return true;
         }
         let basis = |member: &MemberState| {

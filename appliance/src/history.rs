@@ -59,7 +59,9 @@ async fn compare(context: &Context) -> anyhow::Result<Option<History>> {
     let address = (data.member_id, &own.client_urls[..]);
     let found = continuity(&context.settings.agent.etcd, address, &backups.vault).await;
     // Neither a damaged log nor a wrong login keeps a current start unchecked.
-    if found.is_err() && own.record.unchecked.is_some_and(|start| start.reaches(vault.position())) {
+    if found.is_err()
+        && own.record.unchecked.is_some_and(|start| start.end.reaches(vault.position()))
+    {
         return Ok(Some(History::Continues));
     }
     Ok(Some(match found.map_err(|reason| anyhow!(reason))? {

@@ -8,7 +8,7 @@ use crate::process::{RESTART_PAUSE, termination};
 use crate::settings::{MAX_MEMBERS, Settings};
 use crate::sidecar::{Sidecar, report_alarm};
 use crate::state::{
-    Comparison, Data, Disk, MemberState, Position, Promise, Record, Server, Source, VERSION,
+    Comparison, Data, Disk, MemberState, Promise, Record, Server, Source, Start, VERSION,
 };
 use crate::status::{Phase, Status};
 use crate::{authentication, commands, history, seed, server, survey, volume};
@@ -244,7 +244,7 @@ impl Member {
             Step::ReadVault => {}
             Step::Serve(checked) => {
                 if let Some(position) = *checked {
-                    status.update(|current| current.state.checked_position = position);
+                    status.update(|current| current.state.last_checked = position);
                 }
                 self.serve(view.own.data().map_or(0, |data| data.cluster_id)).await?;
             }
@@ -260,7 +260,7 @@ impl Member {
             Step::Start(start) => {
                 status.announce(Phase::Starting, "starts on its data");
                 context.save(Record { unchecked: Some(*start), ..view.own.record.clone() })?;
-                status.update(|current| current.state.checked_position = *start);
+                status.update(|current| current.state.last_checked = *start);
                 self.start(view.own.data().cloned().unwrap_or_default(), None).await;
             }
             Step::Unchecked(start) => self.note_unchecked(Some(*start)),
@@ -349,7 +349,7 @@ impl Member {
     }
 
     /// A full disk must not make the member unready.
-    fn note_unchecked(&self, unchecked: Option<Position>) {
+    fn note_unchecked(&self, unchecked: Option<Start>) {
         let status = &self.context.status;
         status.update(|current| current.state.record = current.state.with_unchecked(unchecked));
         if let Err(error) = self.context.save(status.get().state.record) {

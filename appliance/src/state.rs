@@ -31,9 +31,8 @@ pub(crate) struct Record {
     /// What its join has found, if the members had different data. It is not ready on this data.
     pub(crate) difference: Option<String>,
     pub(crate) last_recovery: Option<LastRecovery>,
-    /// Set from a start until its data is known to continue the vault's: the highest position at
-    /// which a member with this data has started.
-    pub(crate) unchecked: Option<Position>,
+    /// Set from a start until its data is known to continue the vault's.
+    pub(crate) unchecked: Option<Start>,
     /// If it became unchecked while it ran: the last epoch of the log that its agent had written.
     /// That epoch has only what this member has, however far it goes on.
     pub(crate) logged_epoch: Option<u64>,
@@ -44,6 +43,15 @@ pub(crate) struct Record {
 pub(crate) struct Position {
     pub(crate) revision: i64,
     pub(crate) index: u64,
+}
+
+/// The most that a member with this data has had at its start.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Start {
+    /// The end of its log. Only if that reaches the floor can the start be a sound one.
+    pub(crate) end: Position,
+    /// The revision that it had applied, which no leader with old data can take from it.
+    pub(crate) revision: i64,
 }
 
 /// A member's consent to one attempt at a new cluster.
@@ -117,9 +125,9 @@ pub(crate) struct MemberState {
     /// While its server is stopped: the vault's cluster and position, as it has last read them.
     #[serde(default)]
     pub(crate) floor: Option<(u64, Position)>,
-    /// Its position at its start, or when it last served in a checked quorum.
+    /// What it had at its start, or when it last served in a checked quorum.
     #[serde(skip)]
-    pub(crate) checked_position: Position,
+    pub(crate) last_checked: Start,
     /// The last epoch of the log that its agent has written.
     #[serde(skip)]
     pub(crate) epoch: Option<u64>,
@@ -243,6 +251,20 @@ impl Position {
     }
 }
 
+impl Start {
+    pub(crate) fn of(data: &Data) -> Start {
+        Start { end: data.end(), revision: data.revision }
+    }
+
+    pub(crate) fn min(self, other: Start) -> Start {
+        Start { end: self.end.min(other.end), revision: self.revision.min(other.revision) }
+    }
+
+    pub(crate) fn max(self, other: Start) -> Start {
+        Start { end: self.end.max(other.end), revision: self.revision.max(other.revision) }
+    }
+}
+
 impl Data {
     pub(crate) fn applied(&self) -> Position {
         Position { revision: self.revision, index: self.applied_index }
@@ -329,7 +351,7 @@ impl MemberState {
     }
 
     /// Its record once its running server is checked, or else counts as started at this position.
-    pub(crate) fn with_unchecked(&self, unchecked: Option<Position>) -> Record {
+    pub(crate) fn with_unchecked(&self, unchecked: Option<Start>) -> Record {
         let earlier = &self.record;
         let epoch = if earlier.unchecked.is_none() { self.epoch } else { earlier.logged_epoch };
         Record { unchecked, logged_epoch: unchecked.and(epoch), ..earlier.clone() }

@@ -315,9 +315,12 @@ fn utf_8_and_utf_16_files_are_read_with_any_line_ends() {
 #[test]
 fn care_is_read_beside_the_other_sections_and_as_strictly() {
     let read =
-        |care: &str| Config::parse_with_care(format!("{SMALL}{care}").as_bytes(), "a".as_ref());
-    let (config, care) = read("care: {onNoSpace: off}\nlisten: :1\n").unwrap();
-    assert!(config.listen.is_some() && care.unwrap().on_no_space == Some(false));
+        |care: &str| Config::parse_with_added(format!("{SMALL}{care}").as_bytes(), "a".as_ref());
+    let (config, added) = read("care: {onNoSpace: off}\nlisten: :1\n").unwrap();
+    assert!(config.listen.is_some() && added.care.unwrap().on_no_space == Some(false));
+    let (config, added) = read("run: {serverBinary: etcd, installation: a}").unwrap();
+    assert!(config.run.installation.is_some() && added.server_binary == Some("etcd".into()));
+    assert!(read("run:\n").is_ok() && read("serverBinary: etcd").is_err());
     assert!(read("care: {onNospace: true}").unwrap_err().to_string().contains("onNoSpace"));
     assert!(read("care: {reclaim: often}").is_err() && read("care: {}\ncare: {}").is_err());
 }

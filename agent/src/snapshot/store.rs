@@ -59,8 +59,7 @@ impl Round<'_> {
             // Within a lineage a record never changes.
             let reason = "most members have another version of a record";
             self.check_claim(vault, &taken.choice.status, reason)?;
-            let new_lineage = Some(reason.to_owned());
-            let options = SnapshotOptions { new_lineage, ..options };
+            let options = SnapshotOptions { new_lineage: Some(reason.to_owned()), ..options };
             let outcome = vault.snapshot(taken.content.source(), &options).await?;
             (entry, summary) = committed_entry(vault, &taken.choice, outcome)?;
         }

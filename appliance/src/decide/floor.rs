@@ -6,9 +6,9 @@
 //! that of a majority of checked members.
 
 use super::{History, REPLACED, Step, View};
-use crate::state::{Comparison, Data, MemberState, Position, Server};
+use crate::state::{Comparison, Data, MemberState, Position, Server, Start};
 
-const HIDDEN: &str = "it has started with less than the vault has, and has compacted what would tell whether it has caught up";
+pub(super) const HIDDEN: &str = "it has started with less than the vault has, and has compacted what would tell whether it has caught up";
 const DIFFERS: &str = "it has started without writes that the vault has, or with other ones";
 
 /// The vault's position, if it holds this cluster. Without the store, another member may know it.
@@ -36,6 +36,7 @@ pub(super) fn may_vote(view: &View, member: &MemberState, data: &Data) -> bool {
         member
             .record
             .unchecked
+            .map(|start| start.end)
             .filter(|start| !start.reaches(data.applied()))
             .unwrap_or(data.applied())
     });
@@ -44,7 +45,7 @@ pub(super) fn may_vote(view: &View, member: &MemberState, data: &Data) -> bool {
         let end = match (member.server, member.record.unchecked) {
             (Server::Stopped, _) => data.end(),
             // A running server does not tell the end of its log.
-            (_, Some(start)) => start.max(data.applied()),
+            (_, Some(start)) => start.end.max(data.applied()),
             (_, None) => return false,
         };
         !floors.iter().all(|floor| end.reaches(*floor))
@@ -64,17 +65,18 @@ pub(super) fn may_vote(view: &View, member: &MemberState, data: &Data) -> bool {
 
 /// An earlier start that is still unchecked counts, unless the files are older than the record.
 pub(super) fn start(view: &View, data: &Data) -> Step {
-    Step::Start(view.own.record.unchecked.map_or(data.end(), |earlier| earlier.min(data.end())))
+    let now = Start::of(data);
+    Step::Start(view.own.record.unchecked.map_or(now, |earlier| earlier.min(now)))
 }
 
 /// What a member knows of the data that it gets by joining `cluster`.
-pub(super) fn of_joiner(view: &View, cluster: &Data) -> Option<Position> {
+pub(super) fn of_joiner(view: &View, cluster: &Data) -> Option<Start> {
     (!has_checked_quorum(view, cluster)).then(|| best_start(view).unwrap_or_default())
 }
 
 /// Of the members that serve with an unchecked start.
-fn best_start(view: &View) -> Option<Position> {
-    view.serving().filter_map(|(member, _)| member.record.unchecked).max()
+fn best_start(view: &View) -> Option<Start> {
+    view.serving().filter_map(|(member, _)| member.record.unchecked).reduce(Start::max)
 }
 
 /// Stopped data that has gone on after an unchecked start may be beyond the floor, and still lack
@@ -122,7 +124,7 @@ pub(super) fn check_quorum(view: &View, member: &MemberState, cluster: &Data) ->
         }
         let own = own.filter(|_| view.own.record.unchecked.is_none());
         let mut floors = of_vault(view, cluster.cluster_id).into_iter().chain(own);
-        if view.is_superseded(cluster) || !floors.all(|floor| best.reaches(floor)) {
+        if view.is_superseded(cluster) || !floors.all(|floor| best.end.reaches(floor)) {
             return Some(Step::Wait(format!("{} to compare its data with the vault", member.name)));
         }
     }
@@ -150,7 +152,7 @@ pub(super) fn check_start(
         };
         let is_unchecked =
             fellows.iter().any(|(member, _)| is_new(member)) && !has_checked_quorum(view, data);
-        return is_unchecked.then_some(Step::Unchecked(view.own.checked_position));
+        return is_unchecked.then_some(Step::Unchecked(view.own.last_checked));
     };
     let checked = || Step::Checked(fellows.iter().map(|(member, _)| member.process()).collect());
     let equal = fellows.iter().filter(|(_, result)| *result == Some(&Comparison::Equal));
@@ -162,8 +164,8 @@ pub(super) fn check_start(
     {
         return Some(checked());
     }
-    let better = equal.iter().filter_map(|member| member.record.unchecked).max();
-    if let Some(better) = better.filter(|start| *start > own) {
+    let better = equal.iter().filter_map(|member| member.record.unchecked).fold(own, Start::max);
+    if better != own {
         return Some(Step::Unchecked(better));
     }
     match view.history? {
@@ -191,5 +193,5 @@ pub(super) fn check_start(
 /// Whether another member has read the vault, and found more than this one has started with.
 pub(super) fn is_doubted(view: &View, data: &Data) -> bool {
     let (own, floor) = (view.own.record.unchecked, of_vault(view, data.cluster_id));
-    own.zip(floor).is_some_and(|(own, floor)| !own.reaches(floor))
+    own.zip(floor).is_some_and(|(own, floor)| !own.end.reaches(floor))
 }

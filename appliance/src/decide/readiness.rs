@@ -3,7 +3,7 @@
 //! data with that of a majority, and again once those members have restarted.
 
 use super::{Step, View, floor};
-use crate::state::{Comparison, Data, MemberState};
+use crate::state::{Comparison, Data, MemberState, Start};
 
 /// How the question of a member with other data begins.
 pub(crate) const DIVERGED: &str = "its data differs";
@@ -75,5 +75,5 @@ pub(super) fn decide(view: &View, data: &Data) -> Step {
             "the vault, which has more than this member has started with".to_owned(),
         );
     }
-    Step::Serve(is_checked(data).then(|| data.applied()))
+    Step::Serve(is_checked(data).then(|| Start::of(data)))
 }

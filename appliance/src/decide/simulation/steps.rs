@@ -5,7 +5,7 @@ use super::raft::{Change, Log, values};
 use super::world::{Flaw, SITE, World};
 use crate::decide::tests::member;
 use crate::decide::{History, Joining, Seeding, Silence, Step, VaultState, View, decide};
-use crate::state::{Comparison, Data, Disk, Peer, Position, Promise, Record, Server, Source};
+use crate::state::{Comparison, Data, Disk, Peer, Promise, Record, Server, Source, Start};
 use std::collections::BTreeMap;
 
 /// What a member's process does next.
@@ -39,7 +39,7 @@ impl World {
                     View { own, others, vault: None, history, asks_first: false }.into(),
                 )
             }
-            Progress::Surveying(view) => self.survey(index, view),
+            Progress::Surveying(view) => self.survey(index, view)?,
             Progress::Decided(step) => self.take(index, step)?,
             Progress::Replacing(disk, log, record, learner) => {
                 (node.state.disk, node.log, node.state.compared_with) = (disk, log, None);
@@ -91,7 +91,7 @@ impl World {
         Ok(())
     }
 
-    /// A start counts as checked from now on.
+    /// For a member that is ready, and counts as checked.
     fn check_floor(&mut self, index: usize) -> Result<(), String> {
         let (keys, node) = (self.keys(index), &self.nodes[index]);
         match (&node.owed, node.state.data()) {
@@ -104,21 +104,18 @@ impl World {
 
     /// Without old volumes, nobody has old data. Only the log's writer can prove that after a
     /// compaction.
-    fn check_retirement(&mut self, index: usize, reason: &str) -> Result<(), String> {
+    fn check_retirement(&mut self, view: &View, reason: &str) -> Result<(), String> {
         if !reason.starts_with("it has started") || self.has_had("set back") {
             return Ok(());
         }
-        let has_writer = self.site(index).any(|other| {
-            let node = &self.nodes[other];
-            node.state.epoch == self.epochs.0
-                && node.leader.is_some()
-                && node.leader == self.nodes[index].leader
-        });
         self.count("stopped for want of a witness");
-        if has_writer || !self.compacts {
-            Err(format!("a sound member stops: {reason}"))
-        } else {
-            Ok(())
+        match view.history {
+            Some(History::Compacted(_, epoch))
+                if view.serving().all(|(member, _)| member.epoch != epoch) =>
+            {
+                Ok(())
+            }
+            _ => Err(format!("a sound member stops: {reason}")),
         }
     }
 
@@ -127,7 +124,7 @@ impl World {
         (self.nodes[other].is_up && self.is_near(index, other)).then_some(other)
     }
 
-    fn survey(&mut self, index: usize, mut view: Box<View>) -> Progress {
+    fn survey(&mut self, index: usize, mut view: Box<View>) -> Result<Progress, String> {
         if let Some(name) = view.unasked().into_keys().next() {
             let mut answer = match self.find(index, &name) {
                 Some(other) => Ok(self.answer(other)),
@@ -145,7 +142,7 @@ impl World {
                     (Server::Stopped, view.own.compared_with.clone());
             }
             view.others.insert(name, answer);
-            return Progress::Surveying(view);
+            return Ok(Progress::Surveying(view));
         }
         let (step, node) = (decide(&view), &mut self.nodes[index]);
         if step == Step::ReadVault {
@@ -154,14 +151,16 @@ impl World {
             if node.reaches_store && node.state.server == Server::Stopped {
                 node.state.floor = Some((self.vault.cluster_id, self.vault.position()));
             }
-            return Progress::Surveying(view);
+            return Ok(Progress::Surveying(view));
         }
         node.is_asking = matches!(step, Step::Ask(_));
-        if node.confirmation.allows(&view, &step) {
-            Progress::Decided(step)
-        } else {
-            Progress::Idle
+        if !node.confirmation.allows(&view, &step) {
+            return Ok(Progress::Idle);
         }
+        if let Step::Retire(reason) = step {
+            self.check_retirement(&view, reason)?;
+        }
+        Ok(Progress::Decided(step))
     }
 
     fn take(&mut self, index: usize, step: Step) -> Result<Progress, String> {
@@ -175,24 +174,24 @@ impl World {
             Step::Ask(text) => (state.activity, state.has_majority) = (text, false),
             Step::Serve(checked) => {
                 state.has_majority = true;
-                state.checked_position = checked.unwrap_or(state.checked_position);
+                state.last_checked = checked.unwrap_or(state.last_checked);
+                if state.record.unchecked.is_none() {
+                    self.check_floor(index)?;
+                }
             }
             Step::Start(start) => {
-                state.checked_position = start;
-                self.record_start(index, Some(start).filter(|_| self.flaw != Some(Flaw::NoFloor)))?;
+                state.last_checked = start;
+                self.record_start(index, Some(start).filter(|_| self.flaw != Some(Flaw::NoFloor)));
                 self.start(index);
             }
-            Step::Unchecked(start) => self.record_start(index, Some(start))?,
+            Step::Unchecked(start) => self.record_start(index, Some(start)),
             Step::Checked(processes) => {
                 state.checked_with = processes;
-                self.record_start(index, None)?;
+                self.record_start(index, None);
             }
             Step::CompareWith(name) => self.compare_with(index, &name),
             Step::Stop => self.stop(index),
-            Step::Retire(reason) => {
-                state.record = state.retired(None);
-                self.check_retirement(index, reason)?;
-            }
+            Step::Retire(_) => state.record = state.retired(None),
             Step::Promise(lineage) => {
                 state.record = state.retired(Some(Promise { lineage, nonce, order: None }));
             }
@@ -211,11 +210,10 @@ impl World {
         Ok(Progress::Idle)
     }
 
-    fn record_start(&mut self, index: usize, unchecked: Option<Position>) -> Result<(), String> {
+    fn record_start(&mut self, index: usize, unchecked: Option<Start>) {
         let node = &mut self.nodes[index];
         node.state.record = node.state.with_unchecked(unchecked);
         node.history = node.history.filter(|_| unchecked.is_some());
-        if unchecked.is_none() { self.check_floor(index) } else { Ok(()) }
     }
 
     fn start(&mut self, index: usize) {
@@ -310,6 +308,13 @@ impl World {
                 true
             });
             self.count("joined");
+            let (leader, keys) = (self.nodes[index].leader, self.keys(index));
+            let differs = |other: usize| {
+                leader.is_some() && self.nodes[other].leader == leader && self.keys(other) != keys
+            };
+            if (0..SITE).any(differs) && self.flaw != Some(Flaw::NoComparison) {
+                self.nodes[index].state.record.difference = Some(String::new());
+            }
         }
     }
 
