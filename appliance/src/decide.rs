@@ -57,7 +57,7 @@ pub(crate) enum Step {
     /// Removes the entry with this id.
     Remove(u64),
     /// Adds a learner, or continues the one that it has.
-    Join(Joining),
+    Join(Box<Joining>),
     /// Retires the data, and consents to an attempt that replaces this lineage.
     Promise(String),
     /// Compares the data with the vault.
@@ -188,7 +188,7 @@ fn beside_quorum(view: &View, member: &MemberState, cluster: &Data) -> Step {
         let absent = cluster.voters().map(|voter| voter.id).filter(is_absent).collect();
         let (cluster_id, unchecked) = (cluster.cluster_id, floor::of_joiner(view, cluster));
         let record = Record { unchecked, ..member.record.clone() };
-        Step::Join(Joining { cluster_id, record, keeps_data, absent })
+        Step::Join(Joining { cluster_id, record, keeps_data, absent }.into())
     };
     let find =
         |is_meant: &dyn Fn(&Peer) -> bool| cluster.members.iter().find(|entry| is_meant(entry));

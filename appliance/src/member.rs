@@ -242,12 +242,7 @@ impl Member {
         }
         match &step {
             Step::ReadVault => {}
-            Step::Serve(checked) => {
-                if let Some(position) = *checked {
-                    status.update(|current| current.state.last_checked = position);
-                }
-                self.serve(view.own.data().map_or(0, |data| data.cluster_id)).await?;
-            }
+            Step::Serve(checked) => self.serve(&view, *checked).await?,
             Step::Wait(what) => status.announce(Phase::Waiting, format!("waits for {what}")),
             Step::Ask(question) => {
                 status.update(|current| current.state.has_majority = false);
@@ -257,12 +252,7 @@ impl Member {
                 Phase::Left,
                 "has left the cluster; `holdfast member join` brings it back",
             ),
-            Step::Start(start) => {
-                status.announce(Phase::Starting, "starts on its data");
-                context.save(Record { unchecked: Some(*start), ..view.own.record.clone() })?;
-                status.update(|current| current.state.last_checked = *start);
-                self.start(view.own.data().cloned().unwrap_or_default(), None).await;
-            }
+            Step::Start(start) => self.start_on_data(&view.own, *start).await?,
             Step::Unchecked(start) => self.note_unchecked(Some(*start)),
             Step::Checked(processes) => {
                 status.update(|current| current.state.checked_with.clone_from(processes));
@@ -294,15 +284,9 @@ impl Member {
                 context.save(view.own.retired(Some(promise)))?;
                 status.announce(Phase::Recovering, "agrees to a new cluster");
             }
-            Step::Compare => match self.compare(&view).await {
-                // A damaged vault must not hold up a start. No recovery accepts this revision.
-                Err(error) if view.own.usable().is_some() => {
-                    tracing::warn!(error = describe(&error), "Cannot compare it with the vault.");
-                    let skipped = view.vault().map(|vault| (vault.lineage.clone(), -1));
-                    status.update(|current| current.state.compared_with = skipped);
-                }
-                compared => compared?,
-            },
+            Step::Compare => {
+                self.compare(&view).await.or_else(|error| self.skip_comparison(&view, error))?;
+            }
             Step::Seed(seeding) => {
                 // A failure may have changed the files, or may come from a change in them.
                 let seeded = seed::seed(&context, &view.own, seeding).await;
@@ -348,6 +332,17 @@ impl Member {
         Ok(())
     }
 
+    /// A damaged vault must not hold up a start. No recovery accepts the revision that is noted.
+    fn skip_comparison(&self, view: &View, error: anyhow::Error) -> anyhow::Result<()> {
+        if view.own.usable().is_none() {
+            return Err(error);
+        }
+        tracing::warn!(error = describe(&error), "Cannot compare its data with the vault.");
+        let skipped = view.vault().map(|vault| (vault.lineage.clone(), -1));
+        self.context.status.update(|current| current.state.compared_with = skipped);
+        Ok(())
+    }
+
     /// A full disk must not make the member unready.
     fn note_unchecked(&self, unchecked: Option<Start>) {
         let status = &self.context.status;
@@ -389,8 +384,11 @@ impl Member {
         wake.notify_one();
     }
 
-    async fn serve(&mut self, cluster_id: u64) -> anyhow::Result<()> {
+    async fn serve(&mut self, view: &View, checked: Option<Start>) -> anyhow::Result<()> {
         let Context { settings, status, .. } = &*self.context;
+        if let Some(checked) = checked {
+            status.update(|current| current.state.last_checked = checked);
+        }
         let current = status.get();
         if current.state.record.has_left {
             // `holdfast member leave` was interrupted before the entry was removed.
@@ -408,10 +406,19 @@ impl Member {
         self.has_checked_auth = true;
         if current.state.record.cluster_id == 0 {
             // The data is from a server that ran without `holdfast run`.
+            let cluster_id = view.own.data().map_or(0, |data| data.cluster_id);
             self.context.save(Record { cluster_id, ..status.get().state.record })?;
         }
         status.update(|current| current.state.has_majority = true);
         status.announce(Phase::Serving, "serves");
+        Ok(())
+    }
+
+    async fn start_on_data(&mut self, own: &MemberState, start: Start) -> anyhow::Result<()> {
+        self.context.status.announce(Phase::Starting, "starts on its data");
+        self.context.save(Record { unchecked: Some(start), ..own.record.clone() })?;
+        self.context.status.update(|current| current.state.last_checked = start);
+        self.start(own.data().cloned().unwrap_or_default(), None).await;
         Ok(())
     }
 

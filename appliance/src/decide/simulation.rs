@@ -136,6 +136,32 @@ fn answer(world: &mut World) {
     }
 }
 
+fn take_random_steps(world: &mut World, random: &mut Random, extras: Extras) -> Result<(), String> {
+    let all = world.in_use();
+    let count = all.len();
+    // One member may be much slower than the others, and so may its store.
+    let (slow, length) = (random.below(count * 2), [2, 15, 60][random.below(3)] * count);
+    for _ in 0..random.below(length) {
+        // Faults are likelier while a seed or a learner changes its files.
+        if world.nodes.iter().any(|node| {
+            matches!(node.progress, Progress::Replacing(..) | Progress::Decided(Step::Seed(_)))
+        }) && random.below(6 * count) == 0
+        {
+            fault(world, random, extras);
+            break;
+        }
+        let index = all[random.below(count)];
+        match random.below(50) {
+            0 => all.iter().for_each(|index| world.copy_volume(*index)),
+            1..=10 => world.write(index),
+            11..=15 => world.back_up(index),
+            _ if index == slow && random.below(10) > 0 => {}
+            _ => (0..=random.below(2 * count + 2)).try_for_each(|_| world.advance(index))?,
+        }
+    }
+    Ok(())
+}
+
 /// One schedule. Returns what has happened in it, or the promise that it has broken.
 fn simulate(seed: u64, flaw: Option<Flaw>) -> Result<BTreeMap<&'static str, u64>, String> {
     let mut random = Random(seed);
@@ -152,33 +178,12 @@ fn simulate(seed: u64, flaw: Option<Flaw>) -> Result<BTreeMap<&'static str, u64>
     let world = &mut World::new(size, rival, flaw);
     world.compacts = random.below(4) == 0;
     for _ in 0..8 {
-        let all = world.in_use();
-        let count = all.len();
-        // One member may be much slower than the others, and so may its store.
-        let (slow, length) = (random.below(count * 2), [2, 15, 60][random.below(3)] * count);
-        for _ in 0..random.below(length) {
-            // Faults are likelier while a seed or a learner changes its files.
-            if world.nodes.iter().any(|node| {
-                matches!(node.progress, Progress::Replacing(..) | Progress::Decided(Step::Seed(_)))
-            }) && random.below(6 * count) == 0
-            {
-                fault(world, &mut random, extras);
-                break;
-            }
-            let index = all[random.below(count)];
-            match random.below(50) {
-                0 => all.iter().for_each(|index| world.copy_volume(*index)),
-                1..=10 => world.write(index),
-                11..=15 => world.back_up(index),
-                _ if index == slow && random.below(10) > 0 => {}
-                _ => (0..=random.below(2 * count + 2)).try_for_each(|_| world.advance(index))?,
-            }
-        }
+        take_random_steps(world, &mut random, extras)?;
         if world.has_had("set back") && random.below(3) == 0 {
             if random.below(2) == 0 {
                 world.reconnect();
             }
-            for _ in 0..12 * (count + 3) {
+            for _ in 0..12 * (world.in_use().len() + 3) {
                 world.in_use().into_iter().try_for_each(|index| world.advance(index))?;
             }
             world.check_ready_members()?;

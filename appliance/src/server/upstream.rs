@@ -131,7 +131,7 @@ pub(super) async fn serve(
         }
         status.update(|current| current.server = Some(Running::Upstream(upstream.clone())));
         status.serves_clients();
-        std::future::pending().await
+        std::future::pending::<()>().await;
     };
     let is_stopped = tokio::select! {
         _ = etcd.wait() => false,

@@ -353,7 +353,7 @@ impl World {
             node.state.data().is_some_and(is_counted) && !self.has_had("set back")
         });
         let mut kept = disks.map(|node| node.log.committed()).chain([&self.stored[..]]);
-        let users = |write: &&u64| **write % 2 == 0 || !self.has_had("set back");
+        let users = |write: &&u64| write.is_multiple_of(2) || !self.has_had("set back");
         match kept.find(|entries| {
             !self.history(old, entries).iter().filter(users).all(|one| writes.contains(one))
         }) {

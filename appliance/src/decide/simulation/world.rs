@@ -152,7 +152,10 @@ impl World {
     /// Half of all writes, like those of users, raise no revision.
     pub(super) fn write(&mut self, index: usize) {
         let value = self.new_id();
-        self.commit(index, if value % 2 == 0 { Change::Key(value) } else { Change::User(value) });
+        self.commit(
+            index,
+            if value.is_multiple_of(2) { Change::Key(value) } else { Change::User(value) },
+        );
     }
 
     /// The agent logs what continues the vault. It needs the store only to take the log over, and
@@ -304,6 +307,9 @@ impl World {
     pub(super) fn is_sound(&mut self, index: usize) -> bool {
         let state = self.answer(index);
         self.follows(index) == Some(self.vault.cluster_id)
+            && self.nodes[index].leader.is_some_and(|leader| {
+                self.nodes[leader].log.members() == self.nodes[index].log.members()
+            })
             && state.is_ready
             && state.usable().is_some()
             && self.keys(index).starts_with(&values(&self.stored, false))
