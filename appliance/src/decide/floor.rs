@@ -69,9 +69,10 @@ pub(super) fn start(view: &View, data: &Data) -> Step {
     Step::Start(view.own.record.unchecked.map_or(now, |earlier| earlier.min(now)))
 }
 
-/// What a member knows of the data that it gets by joining `cluster`.
+/// What a member knows of the data that it gets by joining `cluster`. It learns more only from
+/// members that turn out to have the same.
 pub(super) fn of_joiner(view: &View, cluster: &Data) -> Option<Start> {
-    (!has_checked_quorum(view, cluster)).then(|| best_start(view).unwrap_or_default())
+    (!has_checked_quorum(view, cluster)).then(Start::default)
 }
 
 /// Of the members that serve with an unchecked start.

@@ -301,7 +301,7 @@ fn it_fails_without_any_one_of_its_guards() {
         (Flaw::NoSurvivor, 34, "a write is lost"),
         (Flaw::NoFloor, 5, "old data serves"),
         (Flaw::NoLateCheck, 5, "old data serves"),
-        (Flaw::NoComparison, 808, "ready members differ"),
+        (Flaw::NoComparison, 2060, "ready members differ"),
         (Flaw::IdleIsDead, 57, "a twin takes the vault"),
     ] {
         let fails =
