@@ -350,8 +350,12 @@ const RUN: &[Field] = &[
         .about("With `ask`, a lost quorum waits for `holdfast member recover`."),
     value("maxAge", time, "1d").about("An older state of the vault is not restored unasked."),
     value("rootPasswordFile", text, "root-password").about(
-        "If authentication is off, a starting member gives the user `root` this password and \
-         switches it on.",
+        "A new cluster begins with authentication on, and this password for `root`. In a running \
+         cluster without authentication, the next member that starts switches it on.",
+    ),
+    value("serverBinary", text, "/usr/local/bin/etcd").about(
+        "The path of [upstream's etcd](appliance.md#upstreams-etcd), which then runs in place of \
+         the bundled server.",
     ),
     section("restoreFrom", RESTORE_FROM, "")
         .about("The data of a new installation. It counts only if the vault has never had data."),

@@ -37,6 +37,7 @@ impl Round<'_> {
         &self,
         vault: &mut Vault,
         taken: &MemberSnapshot,
+        started_ms: Option<i64>,
     ) -> Result<Option<String>, RoundError> {
         let stored = vault.newest_facts().await?;
         // The facts of a damaged snapshot are empty.
@@ -44,7 +45,7 @@ impl Round<'_> {
         if vault.relief_of().is_some() || is_other {
             return Ok(None);
         }
-        let (started_ms, now) = (self.started_ms(taken).await, taken.content.source().facts());
+        let now = taken.content.source().facts();
         let path = self.config.state_directory.join(SOURCE_FILE);
         let known = std::fs::read_to_string(&path).ok();
         if started_ms.is_none_or(|started_ms| known != Some(source(&stored, &now, started_ms))) {
@@ -65,16 +66,25 @@ impl Round<'_> {
                 Compared::Equal | Compared::Unknown(_) => {}
             }
         }
-        if let Some(started_ms) = started_ms
-            && let Err(error) = replace_file(&path, source(&now, &now, started_ms).as_bytes())
-        {
-            tracing::warn!(%error, "Cannot note which process of etcd gave the snapshot.");
-        }
         Ok(None)
     }
 
+    /// Notes which process has given this snapshot, for the comparison in the next round.
+    pub(super) fn note_source(&self, taken: &MemberSnapshot, started_ms: i64) {
+        let (now, path) =
+            (taken.content.source().facts(), self.config.state_directory.join(SOURCE_FILE));
+        if let Err(error) = replace_file(&path, source(&now, &now, started_ms).as_bytes()) {
+            tracing::warn!(%error, "Cannot note which process of etcd gave the snapshot.");
+        }
+    }
+
     /// When the member's process started, by its own clock, unless that was after the snapshot.
-    async fn started_ms(&self, taken: &MemberSnapshot) -> Option<i64> {
+    /// A snapshot from the log has no such process.
+    #[holdfast_vault::boxed(?Send)]
+    pub(super) async fn started_ms(&self, taken: &MemberSnapshot) -> Option<i64> {
+        if matches!(taken.content, Content::Log(_)) {
+            return None;
+        }
         let (etcd, Choice { endpoint, status, .. }) = (&self.config.etcd, &taken.choice);
         let metrics = Scrape::ask(etcd, endpoint, status.member_id, etcd.dial_timeout).await;
         Some(metrics.ok()?.started_ms).filter(|ms| (1..taken.taken_ms() - 1000).contains(ms))

@@ -112,7 +112,7 @@ impl Round<'_> {
         alarms: &mut Vec<Alarm>,
     ) -> Result<Outcome, RoundError> {
         let (before, end) = (vault.head().lineage.clone(), compacted_end(vault, taken).await?);
-        let mut differs = None;
+        let (mut differs, started_ms) = (None, self.started_ms(taken).await);
         if end.is_some() {
             // This snapshot would hide the state that the member has to compare its start with.
             if !self.takes_over && vault.relief_of().is_none() && is_start_unchecked() {
@@ -121,9 +121,10 @@ impl Round<'_> {
             }
             self.check_hidden_loss(vault, taken).await?;
             if options.left_log.is_none() {
-                differs = self.compare_old_keys(vault, taken).await?;
+                differs = self.compare_old_keys(vault, taken, started_ms).await?;
             }
         }
+        started_ms.into_iter().for_each(|started_ms| self.note_source(taken, started_ms));
         let doubts = self.check_doubts(vault, taken, end, alarms).await?;
         let differs =
             doubts.as_ref().and_then(|found| found.evidence.difference.clone()).or(differs);

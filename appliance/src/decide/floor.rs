@@ -8,7 +8,8 @@
 use super::{History, REPLACED, Step, View};
 use crate::state::{Comparison, Data, MemberState, Position, Server, Start};
 
-pub(super) const HIDDEN: &str = "it has started with less than the vault has, and has compacted what would tell whether it has caught up";
+pub(super) const HIDDEN: &str = "it has started with less than the vault has, and has compacted \
+     what would tell whether it has caught up";
 const DIFFERS: &str = "it has started without writes that the vault has, or with other ones";
 
 /// The vault's position, if it holds this cluster. Without the store, another member may know it.

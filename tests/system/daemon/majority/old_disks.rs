@@ -155,12 +155,10 @@ async fn rolled_back(version: &str) -> (Etcd, Site) {
     etcd.boot().await;
     site.back_up().await;
     write(&etcd.client(), [put("/changed", "precious", 0)]).await;
-    // While the same process runs, the vault is read only once.
-    for compares in [true, false] {
-        let output = compact_and_back_up(&etcd, &site, 2).await;
-        assert!(output.succeeded && !output.out.contains("ALARM"), "{}", output.out);
-        assert_eq!(output.err.contains(COMPARES), compares);
-    }
+    // While the same process runs, the vault is not read.
+    let output = compact_and_back_up(&etcd, &site, 2).await;
+    assert!(output.succeeded && !output.out.contains("ALARM"), "{}", output.out);
+    assert!(!output.err.contains(COMPARES));
     etcd.stop().await;
     std::fs::remove_dir_all(etcd.data_dir()).unwrap();
     copy_folder(&site.path("disk"), etcd.data_dir());
