@@ -19,6 +19,7 @@ use holdfast_vault::snapshot::{Outcome, SnapshotError, SnapshotOptions, Summary}
 
 const NO_QUORUM: &str = "the member had no quorum during the last backup, so the cluster may have \
                          newer data; list all members as endpoints, and back up again";
+const UNCHECKED: &str = "the member has yet to compare its start with the vault";
 
 type Verdicts = Vec<((i64, i64), Verdict)>;
 
@@ -116,8 +117,7 @@ impl Round<'_> {
         if end.is_some() {
             // This snapshot would hide the state that the member has to compare its start with.
             if !self.takes_over && vault.relief_of().is_none() && is_start_unchecked() {
-                let reason = "the member has yet to compare its start with the vault".to_owned();
-                return Ok(Outcome::Late { reason });
+                return Ok(Outcome::Late { reason: UNCHECKED.to_owned() });
             }
             self.check_hidden_loss(vault, taken).await?;
             if options.left_log.is_none() {
