@@ -30,8 +30,8 @@ mod size;
 mod timings;
 mod values;
 
-#[doc(hidden)]
 use added::Added;
+#[doc(hidden)]
 pub use care::{CareConfig, RUN_DATA_DIR};
 pub use control_plane::ControlPlaneConfig;
 pub use hooks::{Command, Format, HooksConfig, Receiver};
