@@ -8,9 +8,9 @@
 //! etcd is the source of everything that is not stored yet. After any failure the watch goes on
 //! from the last complete revision, and only a compaction beyond it makes a gap.
 
+pub(crate) mod copy;
 mod election;
 mod events;
-
 mod link;
 mod no_space;
 mod recorder;

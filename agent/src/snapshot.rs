@@ -74,6 +74,8 @@ pub struct Round<'a> {
     agreement: RefCell<Option<Rc<majority::Agreement>>>,
     /// `--take-over`.
     pub(crate) takes_over: bool,
+    /// Whether a command has asked for it.
+    pub(crate) is_requested: bool,
     /// Whether it has stored a state that had all which a quorum had confirmed.
     pub(crate) has_stored_confirmed: Cell<bool>,
 }
@@ -134,6 +136,7 @@ impl<'a> Round<'a> {
             state,
             agreement: RefCell::default(),
             takes_over: false,
+            is_requested: false,
             has_stored_confirmed: Cell::default(),
         }
     }

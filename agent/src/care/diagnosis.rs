@@ -9,6 +9,7 @@ mod space;
 mod stability;
 
 use super::cluster::{Cluster, Pressure};
+use crate::etcd::scrape::Scrape;
 use crate::report::care::Kind;
 use holdfast_vault::care::{Finding, Report, Severity};
 use stability::Stability;
@@ -39,6 +40,9 @@ impl Memory {
         self.last.samples.splice(..0, stored.samples);
         if std::mem::replace(&mut self.has_adopted, true) {
             return;
+        }
+        if self.last.started_ms.is_empty() {
+            self.last.started_ms = stored.started_ms;
         }
         for old in stored.findings {
             let is_known = |own: &Finding| own.is_same(&old) && own.severity >= old.severity;
@@ -78,6 +82,16 @@ impl Memory {
         self.stability.term = None;
     }
 
+    /// A silent member keeps the start that it has last told.
+    fn note_starts(&mut self, cluster: &Cluster) {
+        let starts = cluster.members.iter().filter_map(|member| {
+            let told = member.metrics.as_ref().ok().and_then(Scrape::known_start);
+            let id = member.listed.id;
+            Some((id, told.or(self.last.started_ms.get(&id).copied())?))
+        });
+        self.last.started_ms = starts.collect();
+    }
+
     /// Adds to `found`. An agent is not told of a restart or a growth that is under way.
     pub(super) fn diagnose(
         &mut self,
@@ -89,6 +103,7 @@ impl Memory {
         let before = std::mem::take(&mut self.last.findings);
         match cluster {
             Ok(cluster) => {
+                self.note_starts(cluster);
                 forecast::record(&mut self.last.samples, cluster, now_ms);
                 found.extend(members::findings(cluster, is_agent));
                 found.extend(space::findings(cluster, &self.last.samples, &before, now_ms));

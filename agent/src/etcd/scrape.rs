@@ -40,6 +40,15 @@ impl Scrape {
         found.map_err(|reason| format!("{url}/metrics: {reason}"))
     }
 
+    /// When that member's process started, by its own clock.
+    pub(crate) async fn start_time(etcd: &EtcdConfig, url: &str, id: u64) -> Option<i64> {
+        Scrape::ask(etcd, url, id, etcd.dial_timeout).await.ok()?.known_start()
+    }
+
+    pub(crate) fn known_start(&self) -> Option<i64> {
+        (self.started_ms > 0).then_some(self.started_ms)
+    }
+
     /// `None`: it is not the page of this member, as behind a proxy.
     fn parse(page: &str, member: u64) -> Option<Scrape> {
         let number = |name: &str| {

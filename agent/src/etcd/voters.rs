@@ -4,6 +4,7 @@
 //! An advertised URL can lead anywhere. It counts only if the member there has the listed id, and
 //! the cluster and the leader of the configured member.
 
+use super::scrape::Scrape;
 use super::survey::{ConnectError, connect_to};
 use super::vote::{self, Ballot};
 use super::{hash, survey};
@@ -12,6 +13,7 @@ use futures::future::{join_all, select_ok};
 use holdfast_api::client::{Client, ClientError, Member};
 use holdfast_api::etcdserverpb::{self as proto, MemberListRequest, StatusResponse};
 use holdfast_restore::recover::client_urls;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -110,6 +112,14 @@ impl Voters {
         let read = timeout(self.limit, self.get(id)?.member.linearizable_header()).await;
         // A load balancer may have chosen another member by now.
         read.ok()?.ok().filter(|header| header.member_id == id).map(|header| header.revision)
+    }
+
+    /// When the process of each voter started, if it tells that.
+    #[holdfast_vault::boxed(?Send)]
+    pub(crate) async fn start_times(&self, config: &EtcdConfig) -> BTreeMap<u64, Option<i64>> {
+        let ask = async |id| Scrape::start_time(config, self.get(id)?.member.endpoint(), id).await;
+        let answers = join_all(self.ids.iter().map(|id| ask(*id))).await;
+        self.ids.iter().copied().zip(answers).collect()
     }
 
     /// The ballots of those that answer, without hashes.

@@ -13,6 +13,8 @@ use std::time::Duration;
 pub(super) const DELAY: Duration = Duration::from_secs(2);
 /// The longest time between two looks at the log.
 pub(super) const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+/// A writer that still stores objects after this time counts as living, however late they are.
+const LONGEST_WATCH: Duration = Duration::from_secs(20 * 60);
 /// How far the writer's clock may be behind for an object to be new.
 const SKEW_MS: i64 = 10_000;
 
@@ -55,6 +57,7 @@ impl Signs {
         // If the writer's clock was set back, nothing shows that the object is late.
         let is_set_back = next.sealed_ms < self.last_ms - SKEW_MS;
         self.keeps_pace(next.complete_ms, seen)
+            || seen >= LONGEST_WATCH
             || self.proof == Proof::ClockOrPace && (is_new || is_set_back)
     }
 
@@ -112,6 +115,7 @@ mod tests {
             count in 1..2000_i64,
             speed in 2..100_i64,
         ) {
+            let count = count.min((millis(LONGEST_WATCH) - 1) * speed / every_ms);
             let last_ms = NOW_MS + skew_ms - SKEW_MS - count * every_ms;
             let objects =
                 (1..=count).map(|number| (last_ms + number * every_ms, number * every_ms / speed));
@@ -128,6 +132,14 @@ mod tests {
             assert!(!lives(Proof::ClockOrPace, last_ms, objects(step_ms)), "{step_ms}");
         }
         assert!(!lives(Proof::Pace, last_ms, objects(0)));
+    }
+
+    #[test]
+    fn a_writer_whose_late_objects_never_end_lives() {
+        let last_ms = NOW_MS - 3_600_000;
+        for proof in [Proof::ClockOrPace, Proof::Pace] {
+            assert!(lives(proof, last_ms, (1..2000).map(|number| (last_ms, number * 1000))));
+        }
     }
 
     #[test]

@@ -364,12 +364,14 @@ impl Pending {
             .collect()
     }
 
-    /// Whether findings or the room differ, or the database's size by a fifth and a MiB.
+    /// Whether findings, processes or the room differ, or the database's size by a fifth and a MiB.
     fn has_other_care(&self, other: &Pending) -> bool {
         let ids = |one: &Pending| one.care.as_ref().map(Report::ids);
         let size = |one: &Pending| Some(one.care.as_ref()?.samples.last()?.file_bytes);
         let [old, new] = [self, other].map(|one| size(one).unwrap_or(0));
+        let starts = |one: &Pending| one.care.as_ref().map(|care| care.started_ms.clone());
         ids(self) != ids(other)
+            || starts(self) != starts(other)
             || self.needs.iter().map(Finding::id).ne(other.needs.iter().map(Finding::id))
             || self.room != other.room
             || old.abs_diff(new) > (old / 5).max(1 << 20)

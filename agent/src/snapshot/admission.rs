@@ -4,8 +4,8 @@ use super::recognition::Recognition;
 use super::take::{Content, Target};
 use super::{MemberSnapshot, Round, RoundError};
 use crate::etcd::member::{Candidate, MemberStatus, NoMember};
-use crate::log::Role;
 use crate::log::rival::{self, Rule, Twin};
+use crate::log::{Role, copy};
 use crate::report::alarm::{Alarm, AlarmId};
 use crate::report::state::ClusterMark;
 use holdfast_policies::duration::millis;
@@ -86,24 +86,30 @@ impl Round<'_> {
         let refused = ClusterMark { is_twin: true, ..mark(vault, &choice.status) };
         let was_refused = earlier.is_some_and(|earlier| earlier.lineage == refused.lineage);
         let evidence = match rival::is_lease_renewed(&client, vault).await {
-            Ok(true) => None,
+            Ok(true) => return Ok(None),
             _ if was_refused => Some(Twin::Certain(rival::EARLIER.to_owned())),
             Err(_) if !self.link.has_rival() => None,
             _ => rival::evidence_against_twin(self.context, vault, &client).await?,
         };
         let reason = "that agent does not hold the lease in this cluster".to_owned();
+        let postpone = |reason| {
+            let member = Candidate { endpoint: choice.endpoint, reason, usable: false };
+            Err(NoMember::NoneUsable(vec![member]).into())
+        };
         match evidence {
             Some(_) if self.takes_over => Ok(Some(reason)),
-            Some(Twin::Possible(evidence)) => {
-                let reason = format!(
-                    "during NOSPACE, only the agent that writes the revision log takes one \
-                     ({evidence}); run `holdfast reclaim`"
-                );
-                let member = Candidate { endpoint: choice.endpoint, reason, usable: false };
-                Err(NoMember::NoneUsable(vec![member]).into())
-            }
+            Some(Twin::Possible(evidence)) => postpone(format!(
+                "during NOSPACE, only the agent that writes the revision log takes one \
+                 ({evidence}); run `holdfast reclaim`"
+            )),
             Some(Twin::Certain(evidence)) => {
                 Err(RoundError::StillWritten { evidence, reason, refused })
+            }
+            None if !self.is_requested
+                && rival::is_full(&client).await
+                && copy::has_other_processes(self.context, &client, vault).await? =>
+            {
+                postpone(copy::MAY_BE_COPY.to_owned())
             }
             None => Ok(None),
         }
@@ -189,8 +195,6 @@ impl Round<'_> {
         Ok(vault.snapshot(taken.content.source(), options).await?)
     }
 
-    /// Keeps the snapshot from before a possible loss of data, and raises an alarm. Both must
-    /// outlast a crash: once the new snapshot is committed, no round finds the loss again.
     async fn suspect_loss(
         &self,
         vault: &mut Vault,
@@ -202,6 +206,18 @@ impl Round<'_> {
              revision {revision}, and has compacted its history. If that is not intended, restore \
              that revision; snapshot {number} is kept"
         );
+        self.keep_and_raise(vault, number, text, alarms).await
+    }
+
+    /// Keeps the snapshot from before a possible loss of data, and raises an alarm. Both must
+    /// outlast a crash: once the new snapshot is committed, no round finds the loss again.
+    pub(super) async fn keep_and_raise(
+        &self,
+        vault: &mut Vault,
+        number: u64,
+        text: String,
+        alarms: &mut Vec<Alarm>,
+    ) -> Result<(), RoundError> {
         let kept_ms = millis(self.context.known_policy(vault.chain()).lineages());
         let until_ms = self.now_ms.saturating_add(kept_ms);
         vault.hold(number, "etcd may have lost its data", until_ms).await?;

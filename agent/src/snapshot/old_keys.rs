@@ -2,32 +2,29 @@
 //!
 //! Once etcd has compacted the vault's last revision, a key that it lacks may have been deleted.
 //! But each key that it has names the revision that created it. If that revision is in the vault,
-//! the vault must have the key too.
+//! the vault must have the key too. If etcd only lacks the vault's newest keys, and a member has
+//! restarted, a person must decide.
 
 mod comparison;
+mod restart;
 
 use super::take::{Content, blocking};
 use super::{MemberSnapshot, Round, RoundError};
 use crate::etcd::member::Choice;
 use crate::etcd::scrape::Scrape;
-use comparison::OldKeys;
+use crate::report::alarm::Alarm;
+use comparison::{Compared, OldKeys, WINDOW_KEYS};
 use holdfast_core::record::KeyValue;
 use holdfast_vault::Vault;
 use holdfast_vault::log::{LogTail, Obstacle, Until};
 use holdfast_vault::ownership::replace_file;
-use holdfast_vault::proto::Facts;
 use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::snapshot::{ReadOptions, SnapshotError, SourceItem};
+use restart::{Processes, Restart};
 
-/// In the state directory: which process of etcd gave the last snapshot. Its loss costs only a
+/// In the state directory: the processes of etcd at the last snapshot. Its loss costs only a
 /// comparison.
 const SOURCE_FILE: &str = "last-source";
-
-enum Compared {
-    Equal,
-    Differs(String),
-    Unknown(String),
-}
 
 impl Round<'_> {
     /// Why the cluster cannot have continued the vault's newest state, whose last revision it has
@@ -37,7 +34,8 @@ impl Round<'_> {
         &self,
         vault: &mut Vault,
         taken: &MemberSnapshot,
-        started_ms: Option<i64>,
+        (processes, end): (&Processes, i64),
+        alarms: &mut Vec<Alarm>,
     ) -> Result<Option<String>, RoundError> {
         let stored = vault.newest_facts().await?;
         // The facts of a damaged snapshot are empty.
@@ -45,59 +43,69 @@ impl Round<'_> {
         if vault.relief_of().is_some() || is_other {
             return Ok(None);
         }
-        let now = taken.content.source().facts();
-        let path = self.config.state_directory.join(SOURCE_FILE);
-        let known = std::fs::read_to_string(&path).ok();
-        if started_ms.is_none_or(|started_ms| known != Some(source(&stored, &now, started_ms))) {
-            if !taken.is_whole() {
-                let detail = "etcd may have restarted, and has compacted the vault's end".into();
-                return Err(SnapshotError::Unfit { detail }.into());
+        let known = std::fs::read(self.config.state_directory.join(SOURCE_FILE));
+        let known = serde_json::from_slice(&known.unwrap_or_default()).unwrap_or_default();
+        let restart = processes.restart_since(&stored, &known);
+        if restart == Restart::Excluded {
+            return Ok(None);
+        }
+        if !taken.is_whole() {
+            let detail = "etcd may have restarted, and has compacted the vault's end".into();
+            return Err(SnapshotError::Unfit { detail }.into());
+        }
+        tracing::info!("Comparing etcd's old keys with the vault's newest state.");
+        let number = vault.chain().catalogue().latest().map_or(0, |latest| latest.number);
+        let compared = if_readable(compare(vault, taken.content.clone()).await)?;
+        match compared.unwrap_or_else(Compared::Unreadable) {
+            Compared::Differs(reason) => return Ok(Some(reason)),
+            _ if self.takes_over => {}
+            Compared::Unreadable(reason) => self.keep_suspicion(format!(
+                "it is not known whether etcd has lost writes: it may have restarted, has \
+                 compacted revision {end}, and cannot be compared with the vault: {reason}. Check \
+                 that no member has started on an old disk"
+            )),
+            Compared::Lacks(what) if restart == Restart::Likely => {
+                let text = format!(
+                    "it is not known whether etcd has lost writes: it may have restarted, lacks \
+                     {what}, and has compacted its history. If a member has started on an old \
+                     disk, restore that revision; snapshot {number} is kept"
+                );
+                self.keep_and_raise(vault, number, text, alarms).await?;
             }
-            tracing::info!("Comparing etcd's old keys with the vault's newest state.");
-            let compared = if_readable(compare(vault, taken.content.clone()).await)?;
-            match compared.unwrap_or_else(Compared::Unknown) {
-                Compared::Differs(reason) => return Ok(Some(reason)),
-                Compared::Unknown(reason) if !self.takes_over => self.keep_suspicion(format!(
-                    "it is not known whether etcd has lost writes: it may have restarted, has \
-                     compacted revision {}, and cannot be compared with the vault: {reason}. Check \
-                     that no member has started on an old disk",
-                    vault.chain().catalogue().latest().map_or(0, |latest| latest.revision)
-                )),
-                Compared::Equal | Compared::Unknown(_) => {}
-            }
+            Compared::Continues | Compared::Lacks(_) => {}
         }
         Ok(None)
     }
 
-    /// Notes which process has given this snapshot, for the comparison in the next round.
-    pub(super) fn note_source(&self, taken: &MemberSnapshot, started_ms: i64) {
-        let (now, path) =
-            (taken.content.source().facts(), self.config.state_directory.join(SOURCE_FILE));
-        if let Err(error) = replace_file(&path, source(&now, &now, started_ms).as_bytes()) {
+    /// Keeps the processes of this snapshot for the comparison in the next round.
+    pub(super) fn note_processes(&self, processes: &Processes) {
+        let bytes = serde_json::to_vec(processes).unwrap_or_default();
+        if let Err(error) = replace_file(&self.config.state_directory.join(SOURCE_FILE), &bytes) {
             tracing::warn!(%error, "Cannot note which process of etcd gave the snapshot.");
         }
     }
 
-    /// When the member's process started, by its own clock, unless that was after the snapshot.
-    /// A snapshot from the log has no such process.
+    /// Asks the voters when they have started.
     #[holdfast_vault::boxed(?Send)]
-    pub(super) async fn started_ms(&self, taken: &MemberSnapshot) -> Option<i64> {
-        if matches!(taken.content, Content::Log(_)) {
-            return None;
-        }
+    pub(super) async fn processes(&self, taken: &MemberSnapshot) -> Result<Processes, RoundError> {
         let (etcd, Choice { endpoint, status, .. }) = (&self.config.etcd, &taken.choice);
-        let metrics = Scrape::ask(etcd, endpoint, status.member_id, etcd.dial_timeout).await;
-        Some(metrics.ok()?.started_ms).filter(|ms| (1..taken.taken_ms() - 1000).contains(ms))
+        let (own, facts) = (status.member_id, taken.content.source().facts());
+        let mut started_ms = self.agreement().await?.voters.start_times(etcd).await;
+        let own_ms = match started_ms.get(&own) {
+            Some(known) => *known,
+            None => Scrape::start_time(etcd, endpoint, own).await,
+        };
+        started_ms.insert(own, own_ms);
+        // No process has given a snapshot from the log.
+        let has_given = !matches!(taken.content, Content::Log(_))
+            && own_ms.is_some_and(|own_ms| own_ms < taken.taken_ms() - 1000);
+        Ok(Processes {
+            snapshot: (facts.revision, facts.taken_ms),
+            term: facts.raft_term,
+            source: has_given.then_some(own),
+            started_ms,
+        })
     }
-}
-
-/// Names a snapshot, and a process under one leader. The term alone proves nothing, because an old
-/// disk repeats the terms that followed its copy. The times are only compared with themselves.
-fn source(snapshot: &Facts, member: &Facts, started_ms: i64) -> String {
-    format!(
-        "revision {} taken {} member {:x} term {} started {started_ms}\n",
-        snapshot.revision, snapshot.taken_ms, member.etcd_member_id, member.raft_term
-    )
 }
 
 /// The revision of the vault's newest state, with the log, if the cluster has compacted it.
@@ -138,11 +146,11 @@ async fn compare(vault: &mut Vault, content: Content) -> Result<Compared, RoundE
     let stored = Restorable::of(vault.chain(), Scope::Newest).await?;
     let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
     let Some(span) = stored.newest else {
-        return Ok(Compared::Unknown(stored.problem.unwrap_or_default()));
+        return Ok(Compared::Unreadable(stored.problem.unwrap_or_default()));
     };
     // It has records that etcd is known not to have.
     if latest.contested {
-        return Ok(Compared::Unknown(format!("snapshot {} is contested", latest.number)));
+        return Ok(Compared::Unreadable(format!("snapshot {} is contested", latest.number)));
     }
     // Another agent may have added to the log, beyond what this member had.
     let end = span.route.through.min(content.source().facts().revision);
@@ -153,7 +161,12 @@ async fn compare(vault: &mut Vault, content: Content) -> Result<Compared, RoundE
     }
     let mut records = reader.records(ReadOptions::default());
     let pass = move || {
-        let (mut keys, mut source) = (OldKeys::new(latest.revision, end), content.source());
+        let mut keys = OldKeys::new(latest.revision, end, WINDOW_KEYS);
+        while let Some(record) = records.next()? {
+            keys.add_from_vault(record.main, &KeyValue::decode(record.value).unwrap_or_default());
+        }
+        records.finish()?;
+        let mut source = content.source();
         while let Some(item) = source.next_item()? {
             if let SourceItem::Record(record) = item
                 && let Ok(content) = KeyValue::decode(record.value)
@@ -161,15 +174,11 @@ async fn compare(vault: &mut Vault, content: Content) -> Result<Compared, RoundE
                 keys.add_from_cluster(record.main, &content);
             }
         }
-        while let Some(record) = records.next()? {
-            keys.add_from_vault(record.main, &KeyValue::decode(record.value).unwrap_or_default());
-        }
-        records.finish()?;
-        Ok::<_, SnapshotError>(keys.difference())
+        Ok::<_, SnapshotError>(keys.result())
     };
     Ok(match (blocking(move || Ok(pass())).await??, span.route.obstacle) {
-        (Some(reason), _) => Compared::Differs(reason),
-        (None, Some(Obstacle::Lost(reason))) => Compared::Unknown(reason),
-        (None, _) => Compared::Equal,
+        (differs @ Compared::Differs(_), _) => differs,
+        (_, Some(Obstacle::Lost(reason))) => Compared::Unreadable(reason),
+        (compared, _) => compared,
     })
 }

@@ -113,18 +113,17 @@ impl Round<'_> {
         alarms: &mut Vec<Alarm>,
     ) -> Result<Outcome, RoundError> {
         let (before, end) = (vault.head().lineage.clone(), compacted_end(vault, taken).await?);
-        let (mut differs, started_ms) = (None, self.started_ms(taken).await);
-        if end.is_some() {
+        let (mut differs, processes) = (None, self.processes(taken).await?);
+        if let Some(end) = end {
             // This snapshot would hide the state that the member has to compare its start with.
             if !self.takes_over && vault.relief_of().is_none() && is_start_unchecked() {
                 return Ok(Outcome::Late { reason: UNCHECKED.to_owned() });
             }
             self.check_hidden_loss(vault, taken).await?;
             if options.left_log.is_none() {
-                differs = self.compare_old_keys(vault, taken, started_ms).await?;
+                differs = self.compare_old_keys(vault, taken, (&processes, end), alarms).await?;
             }
         }
-        started_ms.into_iter().for_each(|started_ms| self.note_source(taken, started_ms));
         let doubts = self.check_doubts(vault, taken, end, alarms).await?;
         let differs =
             doubts.as_ref().and_then(|found| found.evidence.difference.clone()).or(differs);
@@ -141,7 +140,11 @@ impl Round<'_> {
             }
             Outcome::Diverged { fork, reason } => (fork, reason),
             Outcome::Unrelated { reason } => (0, reason),
-            outcome => return Ok(outcome),
+            outcome @ Outcome::Late { .. } => return Ok(outcome),
+            outcome => {
+                self.note_processes(&processes);
+                return Ok(outcome);
+            }
         };
         self.check_majority(vault, taken).await?;
         if !self.takes_over {
@@ -180,7 +183,9 @@ impl Round<'_> {
         alarms.push(Alarm::new(AlarmId::NewLineage, text));
         let options =
             SnapshotOptions { new_lineage: Some(reason), is_confirmed, ..options.clone() };
-        Ok(vault.snapshot(taken.content.source(), &options).await?)
+        let outcome = vault.snapshot(taken.content.source(), &options).await?;
+        self.note_processes(&processes);
+        Ok(outcome)
     }
 
     /// Asks the other members about the contested records.

@@ -12,6 +12,7 @@ use crate::data::agents::AgentRecord;
 use crate::proto::{Observation, Status};
 use serde::Serialize;
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 /// The check of all these observations.
 pub const CHECK: &str = "Care";
@@ -80,6 +81,9 @@ pub struct Report {
     pub findings: Vec<Finding>,
     /// The oldest first.
     pub samples: Vec<Sample>,
+    /// When the process of each member started. That tells the cluster from a copy of its disks.
+    #[doc(hidden)]
+    pub started_ms: BTreeMap<u64, i64>,
 }
 
 /// The free space on one member's disk.
@@ -190,7 +194,9 @@ impl Report {
     /// `None`: the writer of this status has not examined etcd.
     pub fn of(status: &Status) -> Option<Report> {
         let sample = |seen: &Observation| Some(Sample::new(seen.time_ms, numbers(seen)?));
+        let start = |seen: &Observation| numbers(seen).map(|[member]| (member, seen.time_ms));
         Some(Report {
+            started_ms: named(status, "started").filter_map(start).collect(),
             time_ms: named(status, "examined").next()?.time_ms,
             findings: named(status, "finding/").filter_map(Finding::read).collect(),
             samples: named(status, "size").filter_map(sample).collect(),
@@ -247,7 +253,11 @@ impl Report {
             observation("size", *time_ms, text)
         });
         let examined = observation("examined", self.time_ms, String::new());
-        [examined].into_iter().chain(findings).chain(samples).collect()
+        let starts = self
+            .started_ms
+            .iter()
+            .map(|(member, ms)| observation("started", *ms, member.to_string()));
+        [examined].into_iter().chain(findings).chain(starts).chain(samples).collect()
     }
 }
 
@@ -313,7 +323,12 @@ mod tests {
         let severities = [Severity::Urgent, Severity::Warning, Severity::Unknown];
         let finding = |severity| Finding::new("disk", "https://a/b", severity, "c\nd").advise("e");
         let samples = vec![Sample::new(6, [4, 3, u64::MAX, 1])];
-        let mut report = Report { time_ms: 7, findings: severities.map(finding).into(), samples };
+        let mut report = Report {
+            time_ms: 7,
+            findings: severities.map(finding).into(),
+            samples,
+            started_ms: [(u64::MAX, 5)].into(),
+        };
         report.findings[1] = report.findings[1].unchecked(5).unchecked(6);
         assert_eq!(report.findings[1].text, "c d (not checked again)");
         let mut status = Status { observations: report.observations(), ..Status::default() };

@@ -1,12 +1,26 @@
-//! Compares the keys that a cluster has had since the vault's last revision with their versions in
-//! the vault. No input or output happens here.
+//! Compares a cluster's keys with their last versions in the vault. No input or output happens
+//! here.
+//!
+//! A rollback loses the end of a history. So the keys that were written last decide, and a write
+//! that both sides have vouches for all writes before it.
 
 use holdfast_core::record::KeyValue;
-use std::collections::BTreeMap;
+use holdfast_restore::text::count;
+use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
-/// Of more keys, those with the lowest digests are compared. They take about 30 MiB.
-const MOST_KEYS: usize = 250_000;
+/// At least so many of the vault's last keys are kept, and at most twice as many, in 45 MiB.
+pub(super) const WINDOW_KEYS: usize = 200_000;
+
+/// The result, with its reason.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Compared {
+    Continues,
+    Differs(String),
+    /// Deletions explain it as well as a rollback does.
+    Lacks(String),
+    Unreadable(String),
+}
 
 /// A key's last record, without the value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -17,16 +31,24 @@ struct Version {
     /// How often it was written since.
     writes: i64,
     content: u64,
+    is_leased: bool,
 }
 
-/// Takes all records of the cluster, and then all of the vault, each in their order.
+/// Takes all records of the vault, and then all of the cluster, each in their order.
+#[derive(Default)]
 pub(super) struct OldKeys {
     /// The revision of the vault's newest snapshot.
     snapshot: i64,
     /// The last revision of the log after it.
     end: i64,
-    /// The versions in the cluster and in the vault, by the digest of the key.
-    keys: BTreeMap<u64, (Version, Version)>,
+    window: usize,
+    /// The versions in the cluster and in the vault, by the digest of the key. The second table has
+    /// the keys that were written earlier.
+    keys: [HashMap<u64, (Version, Version)>; 2],
+    /// Keys that were last written up to this revision may be in neither table.
+    forgotten: i64,
+    /// The cluster's records of keys that the vault should have, and has not.
+    unknown: usize,
 }
 
 fn digest(content: impl Hash) -> u64 {
@@ -36,7 +58,8 @@ fn digest(content: impl Hash) -> u64 {
 impl Version {
     fn of(revision: i64, record: &KeyValue<'_>) -> Version {
         let (created, writes) = (record.create_revision, record.version);
-        Version { created, revision, writes, content: digest((record.lease, record.value)) }
+        let content = digest((record.lease, record.value));
+        Version { created, revision, writes, content, is_leased: record.lease != 0 }
     }
 
     /// Whether writes after revision `end` can have made this version of the `stored` one.
@@ -52,40 +75,68 @@ impl Version {
 }
 
 impl OldKeys {
-    pub(super) fn new(snapshot: i64, end: i64) -> OldKeys {
-        OldKeys { snapshot, end, keys: BTreeMap::new() }
-    }
-
-    pub(super) fn add_from_cluster(&mut self, revision: i64, record: &KeyValue<'_>) {
-        // The record that raises a restored cluster's revision has no key.
-        if record.key.is_empty() || !(1..=self.end).contains(&record.create_revision) {
-            self.keys.remove(&digest(record.key));
-            return;
-        }
-        self.keys.insert(digest(record.key), (Version::of(revision, record), Version::default()));
-        if self.keys.len() > MOST_KEYS {
-            self.keys.pop_last();
-        }
+    pub(super) fn new(snapshot: i64, end: i64, window: usize) -> OldKeys {
+        OldKeys { snapshot, end, window, ..OldKeys::default() }
     }
 
     pub(super) fn add_from_vault(&mut self, revision: i64, record: &KeyValue<'_>) {
-        if let Some((_, stored)) = self.keys.get_mut(&digest(record.key))
-            && revision <= self.end
-        {
-            *stored = Version::of(revision, record);
+        // The record that raises a restored cluster's revision has no key.
+        if record.key.is_empty() || revision > self.end {
+            return;
+        }
+        let [newer, older] = &mut self.keys;
+        if newer.len() >= self.window {
+            let dropped = older.drain().map(|(_, (_, stored))| stored.revision);
+            self.forgotten = dropped.fold(self.forgotten, i64::max);
+            std::mem::swap(newer, older);
+        }
+        let key = digest(record.key);
+        older.remove(&key);
+        newer.insert(key, (Version::default(), Version::of(revision, record)));
+    }
+
+    pub(super) fn add_from_cluster(&mut self, revision: i64, record: &KeyValue<'_>) {
+        // The last revision of the vault about which this record says something.
+        let written = if revision <= self.end { revision } else { record.create_revision };
+        if record.key.is_empty() || !(1..=self.end).contains(&written) {
+            return;
+        }
+        let key = digest(record.key);
+        match self.keys.iter_mut().find_map(|keys| keys.get_mut(&key)) {
+            Some((own, _)) => *own = Version::of(revision, record),
+            None if written > self.forgotten && revision > self.snapshot => self.unknown += 1,
+            None => {}
         }
     }
 
-    /// Why the cluster has another history. A record that the snapshot lacks, or has with other
-    /// content, is left to the round, which can tell corruption from a rollback.
-    pub(super) fn difference(&self) -> Option<String> {
-        let differing = self.keys.values().filter(|(own, stored)| {
+    /// A record that the snapshot lacks, or has with other content, is left to the round, which can
+    /// tell corruption from a rollback. A key with a lease is expected to vanish.
+    pub(super) fn result(&self) -> Compared {
+        let (keys, end) = (|| self.keys.iter().flat_map(HashMap::values), self.end);
+        let present = || keys().filter(|(own, _)| own.created > 0);
+        let differing = present().filter(|(own, stored)| {
             let is_for_round = (stored.revision..=self.snapshot).contains(&own.revision);
-            !is_for_round && !own.continues(stored, self.end)
+            !is_for_round && !own.continues(stored, end)
         });
-        let (count, end) = (differing.count(), self.end);
-        let keys = holdfast_restore::text::count(count, "key");
-        (count > 0).then(|| format!("for {keys}, it has another history up to revision {end}"))
+        if let differing @ 1.. = differing.count() + self.unknown {
+            let records = count(differing, "record");
+            return Compared::Differs(format!(
+                "for {records}, it has another history up to revision {end}"
+            ));
+        }
+        // Only an unchanged record vouches. A program may well create the same key again.
+        let equal = present().filter(|(own, stored)| own == stored);
+        let shared = equal.map(|(own, _)| own.revision).max().unwrap_or(0);
+        let missing = keys().filter(|(own, stored)| {
+            own.created == 0 && stored.created > shared && !stored.is_leased
+        });
+        match missing.count() {
+            0 if shared >= self.forgotten => Compared::Continues,
+            0 => {
+                Compared::Lacks(format!("all records of revisions {} to {end}", self.forgotten + 1))
+            }
+            keys => Compared::Lacks(format!("the newest {} of revision {end}", count(keys, "key"))),
+        }
     }
 }
 
@@ -94,6 +145,7 @@ mod tests {
     use super::*;
     use proptest::collection::vec;
     use proptest::prelude::*;
+    use std::collections::BTreeMap;
 
     /// A key, and its new value or its deletion. The first write has revision 2.
     type Write = (u8, Option<u8>);
@@ -111,22 +163,28 @@ mod tests {
     }
 
     /// The vault has a snapshot after so many of the `stored` writes, and the rest in its log.
-    fn differs(stored: &[Write], in_snapshot: usize, cluster: &[Write]) -> bool {
+    fn compare(stored: &[Write], in_snapshot: usize, cluster: &[Write], window: usize) -> Compared {
         let revision = |writes: usize| i64::try_from(writes).unwrap() + 1;
-        let mut keys = OldKeys::new(revision(in_snapshot), revision(stored.len()));
+        let mut keys = OldKeys::new(revision(in_snapshot), revision(stored.len()), window);
         let sides = [
-            (cluster, OldKeys::add_from_cluster as fn(&mut OldKeys, i64, &KeyValue<'_>)),
-            (stored, OldKeys::add_from_vault),
+            (stored, OldKeys::add_from_vault as fn(&mut OldKeys, i64, &KeyValue<'_>)),
+            (cluster, OldKeys::add_from_cluster),
         ];
         for (writes, add) in sides {
-            for (key, (mod_revision, create_revision, version, value)) in compacted(writes) {
+            let mut records = Vec::from_iter(compacted(writes));
+            records.sort_by_key(|(_, (revision, ..))| *revision);
+            for (key, (mod_revision, create_revision, version, value)) in records {
                 let (key, value) = (&[key][..], &[value][..]);
                 let record =
                     KeyValue { key, create_revision, mod_revision, version, value, lease: 0 };
                 add(&mut keys, mod_revision, &record);
             }
         }
-        keys.difference().is_some()
+        keys.result()
+    }
+
+    fn differs(stored: &[Write], in_snapshot: usize, cluster: &[Write]) -> bool {
+        matches!(compare(stored, in_snapshot, cluster, WINDOW_KEYS), Compared::Differs(_))
     }
 
     fn writes() -> impl Strategy<Value = Vec<Write>> {
@@ -136,10 +194,25 @@ mod tests {
     proptest! {
         #[test]
         fn a_cluster_that_went_on_never_differs(
-            first in writes(), logged in writes(), later in writes(),
+            first in writes(), logged in writes(), later in writes(), window in 1..6_usize,
         ) {
-            let stored = [&first[..], &logged].concat();
-            prop_assert!(!differs(&stored, first.len(), &[&stored[..], &later].concat()));
+            let mut stored = [&first[..], &logged].concat();
+            let found = compare(&stored, first.len(), &[&stored[..], &later].concat(), window);
+            prop_assert!(!matches!(found, Compared::Differs(_)));
+            // A last record that it still has explains all missing keys.
+            stored.push((9, Some(0)));
+            let found = compare(&stored, first.len(), &[&stored[..], &later].concat(), window);
+            prop_assert_eq!(found, Compared::Continues);
+        }
+
+        #[test]
+        fn a_lost_key_never_passes_however_many_keys_there_are(
+            first in writes(), lost in writes(), later in writes(), window in 1..6_usize,
+        ) {
+            let stored = [&first[..], &[(9, Some(0))], &lost].concat();
+            let hidden = vec![(7, None); lost.len() + 2];
+            let cluster = [&first[..], &hidden, &later].concat();
+            prop_assert_ne!(compare(&stored, first.len(), &cluster, window), Compared::Continues);
         }
 
         #[test]

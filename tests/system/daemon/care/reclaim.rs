@@ -179,6 +179,44 @@ async fn a_full_twin_is_refused_once_either_cluster_has_written_and_stays_so() {
 }
 
 #[tokio::test]
+async fn a_full_twin_does_not_get_the_log_while_the_right_agent_is_down() {
+    let (rig, site, copy) = full_twins().await;
+    let mut own = active(&rig.site).await;
+    own.stored(rig.revision().await).await;
+    own.logged("etcd needs care.").await;
+    own.signal("TERM");
+    own.ended().await;
+    write(&copy.client(), [delete("first")]).await;
+    let mut other = Agent::start(&site, &[]);
+    other.says(503, "may be a copy").await;
+    assert_eq!(other.metric(ACTIVE), Some(0.0));
+    assert_eq!(configured(&rig.site, "get first").await.out, "1");
+    let mut own = active(&rig.site).await;
+    own.stored(write(&rig.etcd().client(), [delete("/app/state/0")]).await).await;
+}
+
+#[tokio::test]
+async fn one_command_frees_a_full_cluster_that_has_restarted_and_lost_its_agent() {
+    let mut rig = Rig::start(holdfast_peers::any_etcd(), 1, "").await;
+    rig.overfill(9).await;
+    let mut own = active(&rig.site).await;
+    own.logged("etcd needs care.").await;
+    own.signal("TERM");
+    own.ended().await;
+    drop(own);
+    rig.cluster.members[0].stop().await;
+    rig.cluster.members[0].boot().await;
+    write(&rig.etcd().client(), [delete("first")]).await;
+    let site = rig.site.neighbour();
+    let mut next = Agent::start(&site, &[]);
+    next.says(503, "may be a copy").await;
+    let done = configured(&site, "reclaim --yes").await;
+    assert!(done.succeeded, "{}", done.err);
+    next.stored(rig.write().await).await;
+    next.says(200, "ok").await;
+}
+
+#[tokio::test]
 async fn a_clock_that_is_ahead_hides_no_writer_from_a_full_twin() {
     let check = async |seconds| {
         let (rig, mut site, _copy) = full_twins().await;

@@ -143,7 +143,7 @@ async fn compact_and_back_up(etcd: &Etcd, site: &Site, writes: usize) -> Command
 
 /// A single member returns on an old disk, which repeats the term and creates no key. By the
 /// agent's clock, it has started before the last snapshot.
-async fn rolled_back(version: &str) -> (Etcd, Site) {
+async fn rolled_back(version: &str, lost_key: &str) -> (Etcd, Site) {
     let (mut etcd, mut site) = (Etcd::start(version).await, Site::on_disk());
     shift_clock(&mut site, 40, StoreClock::Right);
     site.add_variable("HOLDFAST_LOG", "info");
@@ -154,7 +154,7 @@ async fn rolled_back(version: &str) -> (Etcd, Site) {
     copy_folder(etcd.data_dir(), &site.path("disk"));
     etcd.boot().await;
     site.back_up().await;
-    write(&etcd.client(), [put("/changed", "precious", 0)]).await;
+    write(&etcd.client(), [put(lost_key, "precious", 0)]).await;
     // While the same process runs, the vault is not read.
     let output = compact_and_back_up(&etcd, &site, 2).await;
     assert!(output.succeeded && !output.out.contains("ALARM"), "{}", output.out);
@@ -169,7 +169,7 @@ async fn rolled_back(version: &str) -> (Etcd, Site) {
 #[tokio::test]
 async fn neither_a_compaction_nor_a_clock_hides_an_old_disk() {
     for version in each_etcd(&["3.6"]) {
-        let (etcd, site) = rolled_back(version).await;
+        let (etcd, site) = rolled_back(version, "/changed").await;
         let output = compact_and_back_up(&etcd, &site, 8).await;
         assert!(output.out.contains("history differs"), "{}", output.out);
     }
@@ -178,12 +178,37 @@ async fn neither_a_compaction_nor_a_clock_hides_an_old_disk() {
 #[tokio::test]
 async fn a_backup_says_that_a_damaged_vault_may_hide_an_old_disk() {
     for folder in ["seg", "body"] {
-        let (etcd, site) = rolled_back(holdfast_peers::any_etcd()).await;
+        let (etcd, site) = rolled_back(holdfast_peers::any_etcd(), "/changed").await;
         let cluster = std::fs::read_dir(site.path("vault/c")).unwrap().next().unwrap().unwrap();
         std::fs::remove_dir_all(cluster.path().join(folder)).unwrap();
         let output = compact_and_back_up(&etcd, &site, 8).await;
         for printed in [output.out + &output.err, configured(&site, "status").await.out] {
             assert!(printed.contains("not known whether etcd has lost writes"), "{printed}");
         }
+    }
+}
+
+#[tokio::test]
+async fn an_old_disk_that_lacks_only_a_new_key_is_an_alarm_and_a_deletion_is_none() {
+    let (mut etcd, site) = rolled_back(holdfast_peers::any_etcd(), "/new").await;
+    let output = compact_and_back_up(&etcd, &site, 8).await;
+    assert!(output.out.contains("lacks the newest 1 key of revision 7"), "{}", output.out);
+    assert!(!configured(&site, "status").await.succeeded);
+    assert_eq!(configured(&site, "get /new --revision 7").await.out, "precious");
+    // Without a restart, the newest key was deleted. With one, a later record shows that.
+    for restarts in [false, true] {
+        write(&etcd.client(), [put("/new", "value", 0)]).await;
+        if restarts {
+            write(&etcd.client(), [put("/later", "value", 0)]).await;
+        }
+        site.back_up().await;
+        if restarts {
+            etcd.stop().await;
+            etcd.boot().await;
+        }
+        std::fs::remove_file(site.path("state/last-source")).unwrap();
+        write(&etcd.client(), [delete("/new")]).await;
+        let output = compact_and_back_up(&etcd, &site, 2).await;
+        assert!(output.err.contains(COMPARES) && !output.out.contains("ALARM"), "{}", output.out);
     }
 }

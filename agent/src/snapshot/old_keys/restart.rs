@@ -1,0 +1,92 @@
+//! Whether a member has restarted since a snapshot. Without that, no old disk can have come into
+//! the cluster. No input or output happens here.
+
+use holdfast_vault::proto::Facts;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// How far a member's clock may be behind that of the agent which took a snapshot.
+const SKEW_MS: i64 = 10 * 60_000;
+
+/// The processes of etcd when a snapshot was taken.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::snapshot) struct Processes {
+    /// The snapshot's revision and time.
+    pub(super) snapshot: (i64, i64),
+    pub(super) term: u64,
+    /// The member that gave it, unless that may have restarted since.
+    pub(super) source: Option<u64>,
+    /// When each voter started, by its own clock, if it tells that.
+    pub(super) started_ms: BTreeMap<u64, Option<i64>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Restart {
+    /// The same process, under the same leader, has given both snapshots.
+    Excluded,
+    /// Neither a term nor a start time suggests one.
+    NoSign,
+    Likely,
+}
+
+impl Processes {
+    fn start_of(&self, member: u64) -> Option<i64> {
+        *self.started_ms.get(&member)?
+    }
+
+    /// `known` is from this agent's last backup. No single witness suffices: an old disk can repeat
+    /// a term, a clock can be wrong, and an agent can lose its state.
+    pub(super) fn restart_since(&self, stored: &Facts, known: &Processes) -> Restart {
+        let is_same = |member| Some(self.start_of(member)? == known.start_of(member)?);
+        let is_own = known.snapshot == (stored.revision, stored.taken_ms);
+        if is_own
+            && (known.term, known.source) == (self.term, self.source)
+            && self.source.and_then(is_same) == Some(true)
+        {
+            return Restart::Excluded;
+        }
+        let has_new_term = self.term != stored.raft_term;
+        let since_ms = stored.taken_ms - if has_new_term { SKEW_MS } else { 0 };
+        let has_restarted = |member: &u64| match is_same(*member) {
+            Some(false) => true,
+            Some(true) if is_own => false,
+            _ => self.start_of(*member).map_or(has_new_term, |start_ms| start_ms > since_ms),
+        };
+        if self.started_ms.keys().any(has_restarted) { Restart::Likely } else { Restart::NoSign }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_witness_of_a_restart_counts_and_an_election_is_none() {
+        use Restart::*;
+        const TAKEN_MS: i64 = 1 << 40;
+        let stored = Facts { revision: 9, taken_ms: TAKEN_MS, raft_term: 3, ..Facts::default() };
+        let processes = |term, starts: [Option<i64>; 2]| Processes {
+            snapshot: (9, TAKEN_MS),
+            term,
+            source: Some(1),
+            started_ms: (1..).zip(starts).collect(),
+        };
+        let [old, recent, new] = [Some(5), Some(TAKEN_MS - 5), Some(TAKEN_MS + 5)];
+        let (own, lost) = (processes(3, [old, recent]), Processes::default());
+        let earlier = Processes { snapshot: (8, 0), ..own.clone() };
+        for (case, term, starts, known, expected) in [
+            ("nothing", 3, [old, recent], &own, Excluded),
+            ("another agent's snapshot", 3, [old, recent], &earlier, NoSign),
+            ("an election", 4, [old, recent], &own, NoSign),
+            ("an election, without a state", 4, [old, old], &lost, NoSign),
+            ("no metrics", 3, [None, None], &own, NoSign),
+            ("a new term, without metrics", 4, [None, None], &own, Likely),
+            ("another member", 4, [old, new], &own, Likely),
+            ("a repeated term and a wrong clock", 3, [Some(6), recent], &earlier, Likely),
+            ("a repeated term, without a state", 3, [new, old], &lost, Likely),
+            ("a wrong clock, without a state", 4, [recent, old], &lost, Likely),
+        ] {
+            assert_eq!(processes(term, starts).restart_since(&stored, known), expected, "{case}");
+        }
+    }
+}
