@@ -21,8 +21,10 @@ from members import HOLDFAST, PEERS, Cluster
 from old_data import OLD_DATA
 from scenarios import OTHERS, ROWS
 from servers import SERVERS
+from users import USERS
 
-SCENARIOS = {scenario.__name__: scenario for scenario in OTHERS + ROWS + OLD_DATA + SERVERS}
+ALL = OTHERS + ROWS + OLD_DATA + USERS + SERVERS
+SCENARIOS = {scenario.__name__: scenario for scenario in ALL}
 KILLED = [f"{row.__name__}+kill" for row in ROWS]
 UNSHARE = ["unshare", "-rnpf", "--mount-proc", "--kill-child"]
 

@@ -13,6 +13,7 @@ use holdfast_agent::vaults::candidates::{Places, collect};
 use holdfast_agent::vaults::{self, OpenError, VaultPlace, verify::verify};
 use holdfast_policies::choice::Holder;
 use holdfast_restore::candidates::{DefaultState, find_default_state};
+use holdfast_restore::fetch::{FetchError, small_buckets};
 use holdfast_restore::select::{Selected, Selector};
 use holdfast_restore::state::StateReader;
 use holdfast_restore::{point, text};
@@ -110,6 +111,19 @@ impl Backups {
         let entry =
             newest.map_or(catalogue.latest(), |newest| catalogue.get(newest.selected.number));
         entry.map_or(0, |entry| entry.raft_index)
+    }
+
+    /// The auth revision of its newest state, and the member that gave it; zeros if that is lost.
+    pub(crate) async fn users(&mut self) -> anyhow::Result<(u64, u64)> {
+        let Ok(newest) = &self.newest else { return Ok((0, 0)) };
+        let read = async {
+            let reader = self.vault.reader(newest.selected.number).await?;
+            Ok((small_buckets(&reader).await?.auth_revision(), reader.facts().etcd_member_id))
+        };
+        match read.await {
+            Err(FetchError::Snapshot(error)) if error.is_lost_or_unavailable() => Ok((0, 0)),
+            read => Ok(read?),
+        }
     }
 
     /// Fails if no claim could be committed, or if the newest commits are lost.

@@ -233,6 +233,7 @@ async fn leave(context: &Context, view: &View) -> anyhow::Result<String> {
     if let Some(entry) = cluster.members.iter().find(|entry| own.is_at(entry)) {
         let removed = join::remove(context, view, entry.id).await;
         removed.or_else(|error| mark(own.record.has_left).and(Err(error)))?;
+        join::persist_removal(context, view).await;
     }
     Ok(format!("{} has left the cluster. Stop it, and take it out of --initial-cluster.", own.name))
 }

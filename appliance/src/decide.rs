@@ -14,10 +14,12 @@ mod recovery;
 mod simulation;
 #[cfg(test)]
 mod tests;
+mod users;
 mod view;
 
 pub(crate) use readiness::DIVERGED;
-pub(crate) use view::{History, Silence, VaultState, View};
+pub(crate) use users::UserFacts;
+pub(crate) use view::{History, Silence, Unproven, VaultState, View};
 
 use crate::state::{Data, Disk, MemberState, Peer, Record, Server, Source, Start};
 

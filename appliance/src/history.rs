@@ -3,13 +3,13 @@
 
 use crate::backups::Backups;
 use crate::context::{Context, describe};
-use crate::decide::History;
+use crate::decide::{History, Unproven};
 use crate::state::Server;
 use crate::status::Current;
 use anyhow::anyhow;
 use holdfast_agent::etcd::continuity::Continuity;
 use holdfast_agent::etcd::member_data::continuity;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// How often it looks whether the server has a quorum.
@@ -17,12 +17,13 @@ const PAUSE: Duration = Duration::from_millis(250);
 
 /// Never ends.
 pub(crate) async fn check(context: &Context) {
+    let mut failing_since = None;
     loop {
         let is_due = |current: &Current| {
             current.state.record.unchecked.is_some() && context.history.get().is_none()
         };
         context.status.wait_for(is_due).await;
-        match compare(context).await {
+        match compare(context, &mut failing_since).await {
             Ok(None) => sleep(PAUSE).await,
             // A result counts only for the check in which it was found.
             Ok(_) if context.status.get().state.record.unchecked.is_none() => {}
@@ -42,41 +43,57 @@ pub(crate) async fn check(context: &Context) {
     }
 }
 
-/// `None`: the server has no quorum.
-async fn compare(context: &Context) -> anyhow::Result<Option<History>> {
+/// `None`: the server has no quorum. `failing_since`: since when its records could not be compared,
+/// although the vault has opened.
+async fn compare(
+    context: &Context,
+    failing_since: &mut Option<Instant>,
+) -> anyhow::Result<Option<History>> {
+    let since = failing_since.take();
     if context.status.state().await.server != Server::Serving {
         return Ok(None);
     }
-    let backups = Backups::open(&context.settings).await?;
+    let mut backups = Backups::open(&context.settings).await?;
     let vault = backups.state().await?;
+    let (auth_revision, source) = backups.users().await?;
     // This comes after the vault, so a healthy member has all that was read.
     let own = context.status.state().await;
     let Some(data) = own.data().filter(|_| own.server == Server::Serving) else { return Ok(None) };
+    if vault.replaced_ids.contains(&data.cluster_id) {
+        return Ok(Some(History::Replaced));
+    }
     if vault.cluster_id != data.cluster_id {
-        let is_replaced = vault.replaced_ids.contains(&data.cluster_id);
-        return Ok(Some(if is_replaced { History::Replaced } else { History::Continues }));
+        return Ok(Some(History::Continues(Unproven::default())));
     }
-    let address = (data.member_id, &own.client_urls[..]);
-    let found = continuity(&context.settings.agent.etcd, address, &backups.vault).await;
-    // Neither a damaged log nor a wrong login keeps a current start unchecked.
-    if found.is_err()
-        && own.record.unchecked.is_some_and(|start| start.end.reaches(vault.position()))
+    if !data.applied().reaches(vault.position())
+        || data.auth_revision.is_some_and(|own| own < auth_revision)
     {
-        return Ok(Some(History::Continues));
+        return Ok(Some(History::Differs));
     }
-    Ok(Some(match found.map_err(|reason| anyhow!(reason))? {
-        Continuity::Differs(reason) => {
+    let config = &context.settings.agent;
+    let address = (data.member_id, &own.client_urls[..]);
+    let is_compared = match continuity(&config.etcd, address, &backups.vault).await {
+        Ok(Continuity::Differs(reason)) => {
             tracing::error!(reason, "The data does not continue the vault's.");
-            History::Differs
+            return Ok(Some(History::Differs));
         }
-        _ if !data.applied().reaches(vault.position()) => History::Differs,
-        Continuity::Continues { compact_revision, .. }
-            if vault.damage.is_none() && compact_revision > vault.revision =>
-        {
-            let epochs = backups.vault.head().log_epochs().iter();
-            let own = epochs.rev().find(|epoch| epoch.after_revision < vault.revision);
-            History::Compacted(vault.revision, own.map(|epoch| epoch.epoch))
+        Ok(Continuity::Continues { compact_revision, .. }) => compact_revision <= vault.revision,
+        // Neither a damaged log nor a wrong login keeps a start unchecked.
+        Err(reason) => {
+            let since = since.unwrap_or_else(Instant::now);
+            if since.elapsed() < config.timings.outage_after {
+                *failing_since = Some(since);
+                return Err(anyhow!(reason));
+            }
+            false
         }
-        Continuity::Continues { .. } => History::Continues,
-    }))
+    };
+    let mut epochs = backups.vault.head().log_epochs().iter();
+    let epoch = epochs.rfind(|epoch| epoch.after_revision < vault.revision);
+    Ok(Some(History::Continues(Unproven {
+        revision: if is_compared { 0 } else { vault.revision },
+        auth_revision,
+        source,
+        epoch: epoch.map(|epoch| epoch.epoch),
+    })))
 }

@@ -7,7 +7,8 @@ use crate::volume;
 use anyhow::{Context as _, ensure};
 use holdfast_agent::config::EtcdConfig;
 use holdfast_agent::etcd::survey::client_config;
-use holdfast_api::client::ClientConfig;
+use holdfast_api::client::{Client, ClientConfig};
+use holdfast_api::etcdserverpb::AlarmRequest;
 use holdfast_restore::grow::join::Join;
 use holdfast_restore::grow::{self, GrowDeadlines, GrowError, GrowEvent, GrowRequest};
 use holdfast_restore::recover::stopped::make_room;
@@ -44,6 +45,22 @@ pub(crate) async fn remove(context: &Context, view: &View, id: u64) -> anyhow::R
     let client = connection(context, view)?;
     let request = GrowRequest { client, members: Vec::new(), deadlines: GrowDeadlines::default() };
     in_time(grow::remove(&request, id, &mut log())).await
+}
+
+/// A member writes down that an entry is committed only with the next one. If the last member were
+/// killed before that, it would wait for the vote of the one that has left.
+pub(crate) async fn persist_removal(context: &Context, view: &View) {
+    let entry = async {
+        let client = Client::lazy(connection(context, view)?)?;
+        // This changes nothing, but goes through raft.
+        while client.maintenance().alarm(AlarmRequest::default()).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+        anyhow::Ok(())
+    };
+    if !matches!(tokio::time::timeout(CHANGE_TIMEOUT, entry).await, Ok(Ok(()))) {
+        tracing::warn!("The other members have taken no request since the removal.");
+    }
 }
 
 /// Adds the learner, and then moves the old data aside.

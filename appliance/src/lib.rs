@@ -20,6 +20,7 @@
 mod authentication;
 mod backups;
 pub mod commands;
+mod comparison;
 mod context;
 mod decide;
 mod history;

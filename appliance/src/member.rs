@@ -11,9 +11,8 @@ use crate::state::{
     Comparison, Data, Disk, MemberState, Promise, Record, Server, Source, Start, VERSION,
 };
 use crate::status::{Phase, Status};
-use crate::{authentication, commands, history, seed, server, survey, volume};
+use crate::{authentication, commands, comparison, history, seed, server, survey, volume};
 use anyhow::{Context as _, bail, ensure};
-use holdfast_agent::etcd::member_data::are_equal;
 use holdfast_agent::log::upload_spool;
 use holdfast_agent::stop::Stop;
 use holdfast_agent::vaults::verify::verify;
@@ -51,8 +50,8 @@ struct Member {
     step: Option<Step>,
     /// Whether `run.rootPasswordFile` has had its effect.
     has_checked_auth: bool,
-    /// Since when each comparison with another member has failed.
-    uncompared_since: Option<Instant>,
+    /// When the comparisons that have failed are repeated, and the pause before that.
+    compare_again: Option<(Instant, Duration)>,
 }
 
 /// Why the process ends.
@@ -89,7 +88,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         confirmation: Confirmation::default(),
         step: None,
         has_checked_auth: false,
-        uncompared_since: None,
+        compare_again: None,
     };
     let end = tokio::select! {
         end = member.take_steps() => end,
@@ -158,8 +157,7 @@ async fn store_last_writes(context: &Context) -> anyhow::Result<()> {
     let (view, settings) = (survey::members(context).await, &context.settings);
     let server = context.status.get().server.filter(|_| view.serving().next().is_none());
     let Some(server) = server else { return Ok(()) };
-    // Changes of users raise no revision, and only a snapshot has them.
-    let Some((data, has_users)) = server.last_data(context).await? else { return Ok(()) };
+    let Some(data) = server.last_data(context).await? else { return Ok(()) };
     let opened = timeout(LAST_WRITES_TIMEOUT, Backups::open(settings)).await;
     let mut backups = opened.ok().context("the store gives no answer")??;
     let stored = backups.state().await?;
@@ -168,15 +166,18 @@ async fn store_last_writes(context: &Context) -> anyhow::Result<()> {
         "the vault has another cluster"
     );
     let is_behind = |backups: &Backups| {
-        let index = if has_users { data.applied_index } else { 0 };
+        // Changes of users raise no revision, and only a snapshot has them.
+        let index = if data.auth_revision > Some(1) { data.applied_index } else { 0 };
         (backups.position().1, backups.raft_index()) < (data.revision, index)
     };
     if is_behind(&backups) {
-        // After a compaction, the vault would take old data for a continuation.
-        ensure!(
-            view.own.record.unchecked.is_none_or(|own| { own.revision >= stored.revision }),
-            "it is not known whether its data continues the vault's"
-        );
+        // After a compaction, or if only users differ, the vault would take old data.
+        if let Some(start) = view.own.record.unchecked {
+            ensure!(
+                start.revision >= stored.revision && start.had_users(backups.users().await?.0),
+                "it is not known whether its data continues the vault's"
+            );
+        }
         let ids = (data.cluster_id, data.member_id);
         let known = backups.vault.head().number;
         let outcome =
@@ -233,10 +234,13 @@ impl Member {
         if own.server == Server::Stopped && own.disk == Disk::Unknown {
             self.open_volume(&own).await?;
         }
+        if self.compare_again.is_some_and(|(due, _)| due <= Instant::now()) {
+            status
+                .update(|current| current.state.compared.retain(|_, old| old.failure().is_none()));
+        }
         let (view, step) = survey::next_step(&context).await;
         // A new position is no reason to survey more often.
         self.step = Some(if let Step::Serve(_) = step { Step::Serve(None) } else { step.clone() });
-        self.uncompared_since.take_if(|_| !matches!(step, Step::CompareWith(_)));
         if !self.confirmation.allows(&view, &step) {
             return Ok(ControlFlow::Continue(()));
         }
@@ -346,34 +350,33 @@ impl Member {
     /// A full disk must not make the member unready.
     fn note_unchecked(&self, unchecked: Option<Start>) {
         let status = &self.context.status;
-        status.update(|current| current.state.record = current.state.with_unchecked(unchecked));
+        status.update(|current| current.state.set_unchecked(unchecked));
         if let Err(error) = self.context.save(status.get().state.record) {
             tracing::error!(error = describe(&error), "Cannot record what is known of its start.");
         }
     }
 
-    /// A comparison that keeps failing, as with a wrong login, must not keep the member unready.
+    /// After a failure, the decision goes on to another member.
     async fn compare_with(&mut self, view: &View, name: &str) {
-        let Context { settings, status, wake, .. } = &*self.context;
+        let Context { status, wake, .. } = &*self.context;
         let Some(Ok(other)) = view.others.get(name) else { return };
         if !view.own.is_ready {
             status.announce(Phase::Waiting, format!("waits for the comparison with {name}"));
         }
-        let pair = [&view.own, other]
-            .map(|one| (one.data().map_or(0, |data| data.member_id), &one.client_urls[..]));
-        let result = match are_equal(&settings.agent.etcd, pair).await {
+        let url = view.roster().get(&other.name).map(ToString::to_string).unwrap_or_default();
+        let result = match comparison::is_equal(&self.context, other, &url).await {
             Ok(true) => Comparison::Equal,
             Ok(false) => Comparison::Differs,
-            Err(reason) => {
+            Err(error) => {
+                let reason = describe(&error);
                 tracing::warn!(member = name, reason, "Cannot compare the data.");
-                let since = self.uncompared_since.get_or_insert_with(Instant::now);
-                if since.elapsed() < settings.agent.timings.outage_after {
-                    return;
-                }
+                // The pauses grow, because each attempt may hash two databases.
+                let pause = self.compare_again.map_or(MIN_PAUSE * 5, |(_, last)| last * 3 / 2);
+                let pause = pause.min(MAX_RETRY_PAUSE);
+                self.compare_again = Some((Instant::now() + pause, pause));
                 Comparison::Impossible(reason)
             }
         };
-        self.uncompared_since = None;
         status.update(|current| {
             let compared = &mut current.state.compared;
             if compared.len() >= MAX_COMPARED {

@@ -78,6 +78,7 @@ fn data_of(member: &dyn Member) -> Data {
         member_id: position.member_id,
         revision: position.revision,
         applied_index: member.applied_index(),
+        auth_revision: Some(member.auth_revision()),
         members: Vec::from_iter(member.members().into_iter().map(|member| Peer {
             id: member.id,
             name: member.name,
@@ -103,17 +104,14 @@ impl Running {
         Some(Answer { has_quorum, is_leader: leader == data.member_id, data })
     }
 
-    /// Once it has stopped: its data, and whether that may have users.
-    pub(crate) async fn last_data(
-        &self,
-        context: &Context,
-    ) -> anyhow::Result<Option<(Data, bool)>> {
+    /// Once it has stopped: its data.
+    pub(crate) async fn last_data(&self, context: &Context) -> anyhow::Result<Option<Data>> {
         Ok(match self {
-            Running::Bundled(member) => Some((data_of(&**member), member.auth_revision() > 1)),
+            Running::Bundled(member) => Some(data_of(&**member)),
             Running::Upstream(_) => {
                 let record = context.status.get().state.record;
                 let disk = volume::examine(&context.settings, &record, None).await?;
-                disk.into_data().map(|data| (data, true))
+                disk.into_data()
             }
         })
     }

@@ -52,6 +52,9 @@ pub(crate) struct Start {
     pub(crate) end: Position,
     /// The revision that it had applied, which no leader with old data can take from it.
     pub(crate) revision: i64,
+    /// The same for its users; see [`Data::auth_revision`].
+    #[serde(default, rename = "authRevision")]
+    pub(crate) auth_revision: u64,
 }
 
 /// A member's consent to one attempt at a new cluster.
@@ -134,6 +137,10 @@ pub(crate) struct MemberState {
     /// The processes that served when its start became checked.
     #[serde(default)]
     pub(crate) checked_with: Vec<u64>,
+    /// Whether this process was checked before others restarted. If so, it has all snapshots that
+    /// it has given.
+    #[serde(default)]
+    pub(crate) was_checked: bool,
     /// Random for each process. 0: the member is of an earlier release.
     #[serde(default)]
     pub(crate) process_id: u64,
@@ -154,7 +161,7 @@ pub(crate) struct MemberState {
 pub(crate) enum Comparison {
     Equal,
     Differs,
-    /// It has failed again and again, for this reason.
+    /// It has failed for this reason, and will be repeated.
     Impossible(String),
 }
 
@@ -196,8 +203,8 @@ pub(crate) struct Data {
     pub(crate) is_partial: bool,
     /// Whether the comparison with the vault has found other records.
     pub(crate) differs: bool,
-    /// Whether it has started with less than the vault has, and a compaction has left nothing to
-    /// compare.
+    /// Whether it has started with less than the vault has, and a compaction or a change of users
+    /// has left nothing to compare.
     #[serde(default)]
     pub(crate) is_hidden: bool,
     /// The revision and the index after the entries that only other members could confirm.
@@ -209,6 +216,12 @@ pub(crate) struct Data {
     /// The term and the index of its last entry.
     #[serde(default)]
     pub(crate) last_entry: (u64, u64),
+    /// Each change of users or roles raises it. `None`: the member is of an earlier release.
+    #[serde(default)]
+    pub(crate) auth_revision: Option<u64>,
+    /// Whether the comparison with the vault has found later users there.
+    #[serde(default)]
+    pub(crate) lacks_users: bool,
 }
 
 /// An entry of etcd's member list.
@@ -225,6 +238,15 @@ pub(crate) struct Peer {
 impl From<Member> for Peer {
     fn from(Member { id, name, peer_urls, is_learner, .. }: Member) -> Peer {
         Peer { id, name, peer_urls, is_learner }
+    }
+}
+
+impl Comparison {
+    pub(crate) fn failure(&self) -> Option<&str> {
+        match self {
+            Comparison::Impossible(reason) => Some(reason),
+            Comparison::Equal | Comparison::Differs => None,
+        }
     }
 }
 
@@ -253,15 +275,32 @@ impl Position {
 
 impl Start {
     pub(crate) fn of(data: &Data) -> Start {
-        Start { end: data.end(), revision: data.revision }
+        Start {
+            end: data.end(),
+            revision: data.revision,
+            auth_revision: data.auth_revision.unwrap_or(0),
+        }
+    }
+
+    /// Whether it had applied the users of this auth revision. Every cluster begins with 1.
+    pub(crate) fn had_users(self, auth_revision: u64) -> bool {
+        self.auth_revision.max(1) >= auth_revision
     }
 
     pub(crate) fn min(self, other: Start) -> Start {
-        Start { end: self.end.min(other.end), revision: self.revision.min(other.revision) }
+        Start {
+            end: self.end.min(other.end),
+            revision: self.revision.min(other.revision),
+            auth_revision: self.auth_revision.min(other.auth_revision),
+        }
     }
 
     pub(crate) fn max(self, other: Start) -> Start {
-        Start { end: self.end.max(other.end), revision: self.revision.max(other.revision) }
+        Start {
+            end: self.end.max(other.end),
+            revision: self.revision.max(other.revision),
+            auth_revision: self.auth_revision.max(other.auth_revision),
+        }
     }
 }
 
@@ -294,6 +333,10 @@ impl Data {
             self.unconfirmed.map(|(revision, index)| choice::Position::new(revision, index));
         candidate.bound = choice::Position::new(self.bound.0.max(self.revision), self.bound.1);
         candidate.last_entry = self.last_entry;
+        if self.lacks_users {
+            // Elections and leases may have raised its index beyond the vault's.
+            (candidate.position.raft_index, candidate.unconfirmed) = (0, None);
+        }
         candidate
     }
 
@@ -350,11 +393,13 @@ impl MemberState {
         (!self.is_at(entry)).then(|| format!("the member at {}", entry.peer_urls.join(", ")))
     }
 
-    /// Its record once its running server is checked, or else counts as started at this position.
-    pub(crate) fn with_unchecked(&self, unchecked: Option<Start>) -> Record {
-        let earlier = &self.record;
-        let epoch = if earlier.unchecked.is_none() { self.epoch } else { earlier.logged_epoch };
-        Record { unchecked, logged_epoch: unchecked.and(epoch), ..earlier.clone() }
+    /// Notes that its running server is checked, or else counts as started at this position.
+    pub(crate) fn set_unchecked(&mut self, unchecked: Option<Start>) {
+        let record = &mut self.record;
+        if record.unchecked.is_none() {
+            (self.was_checked, record.logged_epoch) = (true, self.epoch);
+        }
+        (record.unchecked, record.logged_epoch) = (unchecked, unchecked.and(record.logged_epoch));
     }
 
     /// Its record once its data is retired. The volume is its own from then on.

@@ -124,7 +124,11 @@ async fn add_members(context: &Context, view: &mut View) {
 
 /// A member that hangs must not slow every step down. The question to it runs on, and if it gets a
 /// late answer, the next survey gives it the full time again.
-async fn answer_of(context: &Context, name: &str, url: String) -> Result<MemberState, Silence> {
+pub(crate) async fn answer_of(
+    context: &Context,
+    name: &str,
+    url: String,
+) -> Result<MemberState, Silence> {
     let earlier = context.silent.borrow().get(name).cloned();
     let (peers, silent) = (context.peers.clone(), context.silent.clone());
     let (installation, name) = (context.settings.installation.clone(), name.to_owned());

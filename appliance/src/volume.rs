@@ -1,9 +1,11 @@
 //! The data directory: its lock, the record, and what the member's files hold.
 
+use crate::decide::UserFacts;
 use crate::settings::Settings;
 use crate::state::{Data, Disk, Peer, Record, VERSION};
 use anyhow::{Context, bail, ensure};
 use holdfast_agent::config::RUN_RECORD_FILE as RECORD_FILE;
+use holdfast_core::buckets::{AUTH_ROLES, AUTH_USERS, SmallBuckets};
 use holdfast_core::disk::free_bytes;
 use holdfast_restore::recover::stopped::StoppedMember;
 use holdfast_restore::salvage::Report;
@@ -83,7 +85,8 @@ pub(crate) async fn examine(
     };
     let (is_partial, candidate) = (!is_whole(report), member.candidate(""));
     let without_log = || report.ids.is_none().then(|| "there is no WAL".to_owned());
-    Ok(Disk::Holds(Data {
+    let [applied, at_end] = member.small_buckets();
+    let mut data = Data {
         cluster_id: report.ids.map_or(record.cluster_id, |ids| ids.cluster_id),
         member_id: report.ids.unwrap_or_default().node_id,
         revision: report.revision,
@@ -99,7 +102,25 @@ pub(crate) async fn examine(
         unconfirmed: candidate.unconfirmed.map(|end| (end.revision, end.raft_index)),
         bound: (candidate.bound.revision, candidate.bound.raft_index),
         last_entry: candidate.last_entry,
-    }))
+        auth_revision: Some(applied.auth_revision()),
+        lacks_users: false,
+    };
+    if let Some(state) = vault.filter(|_| !is_partial) {
+        let stored = state.small_buckets().await?;
+        let facts = UserFacts {
+            at_end: at_end.auth_revision(),
+            stored: stored.auth_revision(),
+            stored_revision: state.revision(),
+            are_equal: have_same_users(applied, &stored) || have_same_users(at_end, &stored),
+        };
+        facts.judge(&mut data, record.unchecked);
+    }
+    Ok(Disk::Holds(data))
+}
+
+fn have_same_users(one: &SmallBuckets, other: &SmallBuckets) -> bool {
+    one.auth_revision() == other.auth_revision()
+        && [AUTH_USERS, AUTH_ROLES].iter().all(|name| one.entries(name).eq(other.entries(name)))
 }
 
 /// Whether a salvage is a true state with all that the files hold.

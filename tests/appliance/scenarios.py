@@ -301,6 +301,19 @@ def growing_and_shrinking() -> None:
     assert cluster.id() == before
 
 
+def killed_after_shrinking() -> None:
+    """Nobody writes, and the leader stays. So no other entry follows the removal."""
+    cluster = Cluster(2)
+    first, second = cluster.members
+    start(first, second)
+    wait_for("both", lambda: first.is_ready() and second.is_ready())
+    second.retries("member", "leave")
+    stop(first, second)
+    cluster.members = [first]
+    first.start()
+    wait_for("the last member", first.is_ready)
+
+
 def rolled_back_follower() -> None:
     cluster = Cluster(3)
     last, before = cluster.begin()[-1], cluster.id()
@@ -599,4 +612,5 @@ ROWS = [one_lost, all_lost, newer_survivor, older_survivor, sound_data, founding
 OTHERS = [growing_and_shrinking, declared_lost, last_writes_and_going_back, moving_in,
           rolled_back_alone, rolled_back_follower, wrong_volume, same_installation,
           vault_created_again, full_volume_and_quota, damaged_vault, new_vault, same_revision,
-          damaged_last_snapshot, late_log_object, different_data, history_beyond_the_quota]
+          damaged_last_snapshot, late_log_object, different_data, history_beyond_the_quota,
+          killed_after_shrinking]

@@ -10,6 +10,7 @@ import json
 import time
 
 from etcd_release import (
+    NODES,
     PATIENCE,
     Release,
     Writer,
@@ -140,6 +141,34 @@ def appliance() -> None:
             lose(writer, members)
         lose(writer, [0, 1, 2], is_sudden=True)
         show("kubectl exec etcd-0 -- holdfast member status")
+
+
+def import_image(name: str) -> str:
+    """One of the rig's images, which have no shell. Returns its reference."""
+    script = f"ctr -n k8s.io images import /opt/rig/kubernetes-1.34.3/{name}.tar"
+    each(lambda node: on(node, script), NODES)
+    return on(NODES[-1], f"ctr -n k8s.io images ls -q | grep /{name}:")
+
+
+def runs_upstream(release: Release) -> list[bool]:
+    pages = (run(f"curl -fsS {pod['status']['podIP']}:2381/metrics") for pod in release.pods().values())
+    return ['server_go_version="go' in page for page in pages]
+
+
+def appliance_upstream() -> None:
+    """With `server.image`. A guarded rollout then switches to the bundled server."""
+    with cluster():
+        release = Release("etcd")
+        run(SECRET)
+        install(release, f"--set server.image={import_image('etcd')},server.path=/usr/bin/etcd")
+        expect(all(runs_upstream(release)), "a member runs the bundled server")
+        writer = Writer(release)
+        for members in [0], [0, 1], [0, 1, 2]:
+            lose(writer, members)
+        lose(writer, [0, 1, 2], is_sudden=True)
+        guard = f"rollout.guarded=true,rollout.image={import_image('kubectl')}"
+        upgrade(writer, f"--set {guard},server.image=")
+        expect(not any(runs_upstream(release)), "a member runs upstream's etcd")
 
 
 def allow_client(writer: Writer) -> None:

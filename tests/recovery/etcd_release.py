@@ -116,7 +116,9 @@ class Release:
 
     def upgrade(self, flags: str, voters: int = 3) -> None:
         run(self.upgrade_line(flags))
-        run(f"kubectl rollout status statefulset {self.name} --timeout {PATIENCE}s")
+        is_guarded = "rollout.guarded=true" in flags
+        owner = f"deployment {self.name}-rollout" if is_guarded else f"statefulset {self.name}"
+        run(f"kubectl rollout status {owner} --timeout {PATIENCE}s")
         self.await_voters(voters)
 
     def ctl(self, words: str, member: int = 0) -> str:

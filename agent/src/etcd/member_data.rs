@@ -2,7 +2,7 @@
 
 use super::continuity::{Continuity, HistoryEnd};
 use super::survey::{MESSAGE_LIMIT_BYTES, connect_to};
-use super::voters::{Voter, Voters};
+use super::users;
 use crate::config::EtcdConfig;
 use holdfast_api::client::Member;
 use holdfast_vault::Vault;
@@ -26,21 +26,18 @@ async fn reach(config: &EtcdConfig, (id, urls): Address<'_>) -> Result<Member, S
     Err(reasons.into_iter().next().unwrap_or_default())
 }
 
-/// Whether two members have the same revision and HashKV.
+/// Whether two members list the same users, roles and grants. etcd shows no passwords.
 ///
 /// # Errors
 /// Why that is not known.
-pub async fn are_equal(config: &EtcdConfig, pair: [Address<'_>; 2]) -> Result<bool, String> {
-    let mut reached = Vec::new();
-    for address in pair {
-        let member = reach(config, address).await?;
-        reached.push(Voter { id: address.0, is_leader: false, member });
-    }
-    let voters = Voters::new(pair.map(|(id, _)| id).into(), reached, config.request_timeout);
-    match &voters.vote().await[..] {
-        [one, other] => one.agrees(other).ok_or("their hashes cannot be compared".to_owned()),
-        _ => Err("one of them has stopped serving".to_owned()),
-    }
+pub async fn have_same_users(
+    config: &EtcdConfig,
+    [one, other]: [Address<'_>; 2],
+) -> Result<bool, String> {
+    let ask = async |address| {
+        users::digest(&reach(config, address).await?).await.map_err(|error| error.to_string())
+    };
+    Ok(ask(one).await? == ask(other).await?)
 }
 
 /// Whether a member has the last records of the vault.

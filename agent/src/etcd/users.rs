@@ -5,7 +5,7 @@ use holdfast_api::etcdserverpb::{
     AuthRoleGetRequest, AuthRoleListRequest, AuthStatusRequest, AuthUserGetRequest,
     AuthUserListRequest,
 };
-use holdfast_core::buckets::{AUTH, SmallBuckets};
+use holdfast_core::buckets::SmallBuckets;
 use holdfast_vault::proto::Facts;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -29,8 +29,7 @@ impl Users {
 
     /// Whether a snapshot is known to have them.
     pub(crate) fn are_in(self, facts: &Facts, small: &SmallBuckets) -> bool {
-        let revision = small.get(AUTH, b"authRevision").and_then(|bytes| bytes.try_into().ok());
-        let stored = Users::Revision(facts.auth_enabled, revision.map_or(1, u64::from_be_bytes));
+        let stored = Users::Revision(facts.auth_enabled, small.auth_revision());
         self == stored || self == Users::Empty && facts.user_count == 0 && facts.role_count == 0
     }
 
@@ -44,7 +43,8 @@ impl Users {
     }
 }
 
-async fn digest(member: &Member) -> Result<Users, ClientError> {
+/// The names of the users and roles, and the grants of the first ones.
+pub(super) async fn digest(member: &Member) -> Result<Users, ClientError> {
     let (mut auth, mut hasher) = (member.auth(), DefaultHasher::new());
     let users = member.check("UserList", auth.user_list(AuthUserListRequest {}).await)?.users;
     let roles = member.check("RoleList", auth.role_list(AuthRoleListRequest {}).await)?.roles;

@@ -3,6 +3,7 @@
 use super::recognition::Recognition;
 use super::take::{Content, Target};
 use super::{MemberSnapshot, Round, RoundError};
+use crate::config::is_start_unchecked;
 use crate::etcd::member::{Candidate, MemberStatus, NoMember};
 use crate::log::rival::{self, Rule, Twin};
 use crate::log::{Role, copy};
@@ -13,6 +14,7 @@ use holdfast_policies::history::{self, Admission, Doubts};
 use holdfast_restore::evidence::is_refused;
 use holdfast_vault::Vault;
 use holdfast_vault::snapshot::{IfSuspect, Outcome, SnapshotOptions};
+use std::time::Instant;
 
 impl Round<'_> {
     /// Fails unless the cluster may begin a lineage. Gives whether that lineage is confirmed.
@@ -52,10 +54,34 @@ impl Round<'_> {
             Some(claim) if claim.etcd_cluster_id != status.cluster_id => {
                 Err(RoundError::Claimed(claim.installation.clone()))
             }
-            Some(_) => Err(RoundError::Unrelated {
-                reason: format!("{reason}, and no recovery of `holdfast run` explains that"),
-            }),
+            Some(_) => {
+                self.context.shared.lock().state.unrelated = Some(mark(vault, status));
+                let reason = format!("{reason}, and no recovery of `holdfast run` explains that");
+                Err(RoundError::Unrelated { reason })
+            }
         }
+    }
+
+    /// Under `holdfast run`: whether this snapshot would replace the compacted records or the users
+    /// with which the member has yet to compare its start. It first waits a moment for that.
+    pub(super) async fn hides_unchecked_start(
+        &self,
+        vault: &Vault,
+        taken: &MemberSnapshot,
+        is_compacted: bool,
+    ) -> Result<bool, RoundError> {
+        if self.takes_over || vault.relief_of().is_some() || !is_start_unchecked() {
+            return Ok(false);
+        }
+        let both = [vault.newest_facts().await?, taken.content.source().facts()];
+        if !is_compacted && both.iter().all(|facts| facts.user_count + facts.role_count == 0) {
+            return Ok(false);
+        }
+        let (began, limit) = (Instant::now(), self.config.timings.chain_poll);
+        while is_start_unchecked() && began.elapsed() < limit {
+            tokio::time::sleep(limit / 30).await;
+        }
+        Ok(is_start_unchecked())
     }
 
     /// Whether the log's writer is an agent of this cluster that may follow an outvoted member.

@@ -7,7 +7,6 @@ use super::old_keys::compacted_end;
 use super::recognition::Recognition;
 use super::take::Content;
 use super::{MemberSnapshot, Round, RoundError, RoundReport, Stored};
-use crate::config::is_start_unchecked;
 use crate::etcd::contested::{self, Side, Verdict};
 use crate::etcd::voters::Voters;
 use crate::etcd::{failures, v2};
@@ -114,11 +113,10 @@ impl Round<'_> {
     ) -> Result<Outcome, RoundError> {
         let (before, end) = (vault.head().lineage.clone(), compacted_end(vault, taken).await?);
         let (mut differs, processes) = (None, self.processes(taken).await?);
+        if self.hides_unchecked_start(vault, taken, end.is_some()).await? {
+            return Ok(Outcome::Late { reason: UNCHECKED.to_owned() });
+        }
         if let Some(end) = end {
-            // This snapshot would hide the state that the member has to compare its start with.
-            if !self.takes_over && vault.relief_of().is_none() && is_start_unchecked() {
-                return Ok(Outcome::Late { reason: UNCHECKED.to_owned() });
-            }
             self.check_hidden_loss(vault, taken).await?;
             if options.left_log.is_none() {
                 differs = self.compare_old_keys(vault, taken, (&processes, end), alarms).await?;

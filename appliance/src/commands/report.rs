@@ -2,9 +2,10 @@
 
 use crate::context::Context;
 use crate::decide::{DIVERGED, View};
-use crate::state::{Comparison, Disk, MemberState, Server};
+use crate::state::{Disk, MemberState, Server};
 use crate::status::Phase;
 use crate::volume;
+use holdfast_agent::report::state::AgentState;
 use holdfast_core::ids;
 use holdfast_restore::text;
 use serde::{Deserialize, Serialize};
@@ -77,13 +78,11 @@ impl Report {
             Some(server) => server.alarms(&context.settings).await,
             None => Vec::new(),
         };
-        if !own.compared.values().any(|result| *result == Comparison::Equal) {
-            alarms.extend(own.compared.values().find_map(|result| match result {
-                Comparison::Impossible(reason) => {
-                    Some(format!("its data was not compared with another member's: {reason}"))
-                }
-                _ => None,
-            }));
+        let agent = AgentState::load(&context.settings.agent.state_directory).unwrap_or_default();
+        let cluster_id = own.data().map(|data| ids::hex(data.cluster_id));
+        let mut refusals = agent.refused.iter().chain(&agent.unrelated);
+        if refusals.any(|refused| Some(&refused.cluster_id) == cluster_id.as_ref()) {
+            alarms.push(format!("the vault refuses this cluster: {}", agent.last_error));
         }
         alarms.extend(current.agent_failure.clone());
         let (recovery, is_retired) = (own.record.last_recovery.as_ref(), own.record.is_retired);
@@ -96,7 +95,7 @@ impl Report {
                 && alarms.is_empty(),
             phase: current.phase.name(),
             activity: Line::of(own).activity,
-            cluster_id: own.data().map(|data| ids::hex(data.cluster_id)),
+            cluster_id,
             last_recovery: recovery
                 .map(|recovery| format!("{}: {}", text::time(recovery.time_ms), recovery.text)),
             alarms,

@@ -5,11 +5,11 @@
 //! the same. Every start is unchecked until the data is known to continue the vault's, or to be
 //! that of a majority of checked members.
 
-use super::{History, REPLACED, Step, View};
+use super::{History, REPLACED, Step, Unproven, View};
 use crate::state::{Comparison, Data, MemberState, Position, Server, Start};
 
-pub(super) const HIDDEN: &str = "it has started with less than the vault has, and has compacted \
-     what would tell whether it has caught up";
+pub(super) const HIDDEN: &str = "it has started with less than the vault has, and nothing shows \
+     that it has caught up";
 const DIFFERS: &str = "it has started without writes that the vault has, or with other ones";
 
 /// The vault's position, if it holds this cluster. Without the store, another member may know it.
@@ -170,26 +170,34 @@ pub(super) fn check_start(
     if better != own {
         return Some(Step::Unchecked(better));
     }
-    match view.history? {
-        History::Continues => Some(checked()),
-        History::Compacted(end, _) if own.revision >= end => Some(checked()),
-        // Either the start was old, or an agent that ran on has added to the vault since.
-        History::Compacted(_, epoch) => {
-            let has_logged =
-                |member: &MemberState| epoch.is_some() && member.record.logged_epoch == epoch;
-            if has_logged(&view.own) || equal.iter().any(|member| has_logged(member)) {
-                return Some(checked());
-            }
-            if let Some((other, _)) = fellows.iter().find(|(_, result)| result.is_none()) {
-                return Some(Step::CompareWith(other.name.clone()));
-            }
-            // A checked member is about to check again, for this one too.
-            let is_settled = !has_witness && (equal.len() + 1) * 2 > data.voters().count();
-            is_settled.then_some(Step::Retire(HIDDEN))
-        }
-        History::Differs => Some(Step::Retire(DIFFERS)),
-        History::Replaced => Some(Step::Retire(REPLACED)),
+    let unproven = match view.history? {
+        History::Continues(unproven) => unproven,
+        History::Differs => return Some(Step::Retire(DIFFERS)),
+        History::Replaced => return Some(Step::Retire(REPLACED)),
+    };
+    if is_proven(unproven, own, &[&equal[..], &[&view.own]].concat()) {
+        return Some(checked());
     }
+    if let Some((other, _)) = fellows.iter().find(|(_, result)| result.is_none()) {
+        return Some(Step::CompareWith(other.name.clone()));
+    }
+    // A checked member is about to check again, for this one too.
+    let has_failed =
+        fellows.iter().any(|(_, result)| result.and_then(Comparison::failure).is_some());
+    let is_settled = !has_witness && !has_failed && (equal.len() + 1) * 2 > data.voters().count();
+    is_settled.then_some(Step::Retire(HIDDEN))
+}
+
+/// The `equal` members have what they had at their best `start`, and what one of them that ran on
+/// has given to the vault since.
+fn is_proven(unproven: Unproven, start: Start, equal: &[&MemberState]) -> bool {
+    let Unproven { revision, auth_revision, epoch, source } = unproven;
+    let has_logged = |member: &&MemberState| epoch.is_some() && member.record.logged_epoch == epoch;
+    let is_source = |member: &&MemberState| {
+        member.was_checked && member.data().is_some_and(|data| data.member_id == source)
+    };
+    (start.revision >= revision || equal.iter().any(has_logged))
+        && (start.had_users(auth_revision) || equal.iter().any(is_source))
 }
 
 /// Whether another member has read the vault, and found more than this one has started with.

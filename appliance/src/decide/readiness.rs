@@ -8,10 +8,11 @@ use crate::state::{Comparison, Data, MemberState, Start};
 /// How the question of a member with other data begins.
 pub(crate) const DIVERGED: &str = "its data differs";
 
-/// Either of the two may have compared them.
+/// Either of the two may have compared them. A failure counts only for the member that had it.
 fn comparison<'a>(one: &'a MemberState, other: &'a MemberState) -> Option<&'a Comparison> {
-    let both = [one.compared.get(&other.process()), other.compared.get(&one.process())];
-    both.into_iter().flatten().min_by_key(|result| matches!(result, Comparison::Impossible(_)))
+    let own = one.compared.get(&other.process());
+    let mut both = [own, other.compared.get(&one.process())].into_iter().flatten();
+    both.find(|result| result.failure().is_none()).or(own)
 }
 
 /// `data` is the member's own.
@@ -27,7 +28,7 @@ pub(super) fn decide(view: &View, data: &Data) -> Step {
     };
     let (open, differing) =
         (with(|result| result.is_none()), with(|result| result == Some(&Comparison::Differs)));
-    let mut agreeing = with(|result| result.is_some_and(|result| *result != Comparison::Differs));
+    let mut agreeing = with(|result| result == Some(&Comparison::Equal));
     agreeing.retain(|member| member.record.difference.is_none());
     let is_majority = |count: usize| count * 2 > data.voters().count();
     let has_majority = is_majority(agreeing.len() + 1);
@@ -68,7 +69,12 @@ pub(super) fn decide(view: &View, data: &Data) -> Step {
         ));
     }
     if !has_majority && !own.has_majority {
-        return Step::Wait("most voters to answer, to compare its data with theirs".to_owned());
+        let failed =
+            fellows.iter().find_map(|(member, result)| Some((member, (*result)?.failure()?)));
+        return Step::Wait(match failed {
+            Some((member, reason)) => format!("the comparison with {} ({reason})", member.name),
+            None => "most voters to answer, to compare its data with theirs".to_owned(),
+        });
     }
     if floor::is_doubted(view, data) {
         return Step::Wait(

@@ -218,7 +218,7 @@ fn choose<'a>(view: &'a View, vault: &VaultState) -> Checked<(&'a MemberState, S
             member.name,
             data.revision,
             vault.revision,
-            if data.is_hidden { ", or has compacted what would tell" } else { "" }
+            if data.is_hidden { ", or cannot show that it continues the vault" } else { "" }
         ));
     }
     if let Some(choice) = &choice

@@ -206,12 +206,13 @@ fn simulate(seed: u64, flaw: Option<Flaw>) -> Result<BTreeMap<&'static str, u64>
         fault(world, &mut random, extras);
     }
     world.reconnect();
-    let may_ask = rival == Rival::Twin
-        || ["partial", "set back", "resized", "stopped for want of a witness"]
-            .iter()
-            .any(|event| world.has_had(event));
-    for attempt in 0..if may_ask { 4 } else { 1 } {
+    let doubts =
+        ["partial", "set back", "resized", "stopped for want of a witness", "asked about users"];
+    for attempt in 0..4 {
         if attempt > 0 {
+            if rival != Rival::Twin && !doubts.iter().any(|event| world.has_had(event)) {
+                break;
+            }
             answer(world);
         }
         if run(world, 600)? {
@@ -231,12 +232,23 @@ fn one_cluster_serves_no_stored_write_is_lost_and_it_heals() {
     let (first, count) =
         (variable("PROPTEST_RNG_SEED").unwrap_or(0), variable("SCHEDULES").unwrap_or(120));
     let mut totals = BTreeMap::new();
+    let mut failures = Vec::new();
     for seed in (0..count).map(|offset| first.wrapping_add(offset)) {
-        let events =
-            simulate(seed, None).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
-        events.into_iter().for_each(|(event, times)| *totals.entry(event).or_insert(0) += times);
+        match simulate(seed, None) {
+            Ok(events) => {
+                events
+                    .into_iter()
+                    .for_each(|(event, times)| *totals.entry(event).or_insert(0) += times);
+            }
+            Err(failure) if count == 1 => panic!("{failure}"),
+            Err(failure) => {
+                println!("seed {seed}: {}", failure.lines().next().unwrap_or_default());
+                failures.push(seed);
+            }
+        }
     }
     println!("{count} schedules from seed {first}: {totals:?}");
+    assert!(failures.is_empty(), "these seeds fail: {failures:?}");
     for event in [
         "founded",
         "restored",
@@ -300,7 +312,8 @@ fn it_fails_without_any_one_of_its_guards() {
         (Flaw::NoSurvivor, 34, "a write is lost"),
         (Flaw::NoFloor, 5, "old data serves"),
         (Flaw::NoLateCheck, 5, "old data serves"),
-        (Flaw::NoComparison, 2060, "ready members differ"),
+        (Flaw::NoUsers, 312, "old data serves"),
+        (Flaw::NoComparison, 4040, "ready members differ"),
         (Flaw::IdleIsDead, 57, "a twin takes the vault"),
     ] {
         let fails =

@@ -30,14 +30,26 @@ pub(crate) struct Silence {
 /// How a member that serves relates to the vault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum History {
-    /// It has the vault's last records, or the vault has nothing of its cluster.
-    Continues,
-    /// It lacks them, or has others.
+    /// Nothing contradicts the vault, or the vault has nothing of its cluster.
+    Continues(Unproven),
+    /// It lacks the vault's last records or users, or has other records.
     Differs,
-    /// It has compacted the vault's last revision: this one, from this epoch of the log.
-    Compacted(i64, Option<u64>),
     /// A recovery has replaced its cluster.
     Replaced,
+}
+
+/// What the vault has, and a running server cannot show. It must have had that at its start, or
+/// have written it into the vault.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Unproven {
+    /// The vault's last revision if the server has compacted it, or refuses the login; or else 0.
+    pub(crate) revision: i64,
+    /// That of the vault's users, of which etcd keeps no history.
+    pub(crate) auth_revision: u64,
+    /// The epoch of the log that has the vault's last revision.
+    pub(crate) epoch: Option<u64>,
+    /// The member that gave the snapshot with the users.
+    pub(crate) source: u64,
 }
 
 /// What the vault holds.

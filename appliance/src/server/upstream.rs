@@ -204,6 +204,7 @@ impl Upstream {
             member_id: self.data.member_id,
             revision: self.data.revision.max(revision),
             applied_index: self.data.applied_index.max(applied_index),
+            auth_revision: number("etcd_debugging_auth_revision"),
             members: members.map(|member| member.map(Peer::from)).collect::<Result<_, _>>().ok()?,
             ..Data::default()
         };

@@ -157,7 +157,8 @@ impl StateReader {
     }
 
     /// All buckets except `key`.
-    pub(crate) async fn small_buckets(&self) -> Result<SmallBuckets, FetchError> {
+    #[doc(hidden)]
+    pub async fn small_buckets(&self) -> Result<SmallBuckets, FetchError> {
         let (mut small, compacted) = (small_buckets(&self.reader).await?, self.compact_revision());
         if compacted > self.reader.entry().compact_revision {
             for mark in [SCHEDULED_COMPACT_REV, FINISHED_COMPACT_REV] {

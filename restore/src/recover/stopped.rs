@@ -146,6 +146,12 @@ impl StoppedMember {
         CompactionMarks::read(&self.confirmed.small).map_or(0, |marks| marks.effective())
     }
 
+    /// Its buckets other than the keys: without its unconfirmed entries, and with them.
+    #[doc(hidden)]
+    pub fn small_buckets(&self) -> [&SmallBuckets; 2] {
+        [&self.confirmed.small, &self.whole.small]
+    }
+
     /// What it offers to the choice of a state.
     #[doc(hidden)]
     pub fn candidate(&self, name: &str) -> Candidate {

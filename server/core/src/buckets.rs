@@ -80,6 +80,13 @@ pub struct Alarm {
 }
 
 impl SmallBuckets {
+    /// The number that each change of users or roles raises. It begins at 1.
+    #[doc(hidden)]
+    pub fn auth_revision(&self) -> u64 {
+        let stored = self.get(AUTH, b"authRevision").and_then(|bytes| bytes.try_into().ok());
+        stored.map_or(1, u64::from_be_bytes).max(1)
+    }
+
     /// The small buckets of an empty database: all of [`ALL`] except `key`, without entries.
     pub fn empty() -> Self {
         let names = ALL.into_iter().filter(|name| *name != KEY);

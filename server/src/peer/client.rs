@@ -77,6 +77,10 @@ impl PeerClient {
         }
     }
 
+    pub(crate) fn with_timeout(&self, request_timeout: Duration) -> PeerClient {
+        PeerClient { request_timeout, ..self.clone() }
+    }
+
     /// Asks a member's URLs in turn, until one answers.
     pub(crate) async fn call_any(
         &self,

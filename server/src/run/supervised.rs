@@ -10,8 +10,9 @@ use crate::listen::{
 };
 use crate::log::{Format, Level, Logger, Output};
 use crate::member::Member;
-use crate::peer::{Call, PeerClient};
+use crate::peer::{Call, PeerClient, queries};
 use bytes::Bytes;
+use holdfast_core::mvcc::KvHash;
 use http::StatusCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -169,6 +170,31 @@ impl Standby {
 pub struct Peers(PeerClient);
 
 impl Peers {
+    /// The same client with another time limit for each request.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Peers {
+        Peers(self.0.with_timeout(timeout))
+    }
+
+    /// The HashKV of the member at `urls`, at a revision; 0: at its newest.
+    ///
+    /// # Errors
+    /// There is no answer, or the member does not have that revision.
+    #[doc(hidden)]
+    pub async fn hashkv(
+        &self,
+        urls: &[String],
+        cluster_id: u64,
+        revision: i64,
+    ) -> std::io::Result<KvHash> {
+        let answer = queries::hashkv(&self.0, urls, cluster_id, revision).await?;
+        // etcd 3.5 names the revision only in the header.
+        let named = [revision, answer.hash_revision].into_iter().find(|revision| *revision > 0);
+        let revision = named.unwrap_or(answer.header.revision);
+        Ok(KvHash { revision, compact_revision: answer.compact_revision, hash: answer.hash })
+    }
+
     /// The page at `path` of the member at `url`.
     ///
     /// # Errors

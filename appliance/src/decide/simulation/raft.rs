@@ -43,6 +43,20 @@ pub(super) fn values(entries: &[(u64, Change)], with_users: bool) -> Vec<u64> {
     entries.iter().filter_map(value).collect()
 }
 
+/// The values of the changes of users.
+pub(super) fn users(entries: &[(u64, Change)]) -> Vec<u64> {
+    let value = |(_, change): &(u64, Change)| match change {
+        Change::User(value) => Some(*value),
+        _ => None,
+    };
+    entries.iter().filter_map(value).collect()
+}
+
+/// The auth revision after these changes.
+pub(super) fn auth_revision(users: &[u64]) -> u64 {
+    users.len() as u64 + 1
+}
+
 impl Log {
     pub(super) fn committed(&self) -> &[(u64, Change)] {
         &self.entries[..self.applied]
@@ -72,6 +86,7 @@ impl Log {
     pub(super) fn describe(&self, data: &mut Data, is_stopped: bool) {
         (data.revision, data.applied_index) = (self.revision_at(self.applied), self.applied as u64);
         members(self.committed()).clone_into(&mut data.members);
+        data.auth_revision = Some(auth_revision(&users(self.committed())));
         let (term, end) = self.last();
         let user = self.entries.iter().rposition(|entry| matches!(entry.1, Change::User(_)));
         (data.unconfirmed, data.bound, data.last_entry) = Default::default();

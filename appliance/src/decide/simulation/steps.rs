@@ -1,11 +1,15 @@
 //! Takes a member's surveys and steps in the model, one read or write at a time, and checks what
 //! must always hold.
 
-use super::raft::{Change, Log, values};
-use super::world::{Flaw, SITE, World};
+use super::raft::{Change, Log, auth_revision, users, values};
+use super::world::{Flaw, IS_TRACED, SITE, World};
 use crate::decide::tests::member;
-use crate::decide::{History, Joining, Seeding, Silence, Step, VaultState, View, decide};
-use crate::state::{Comparison, Data, Disk, Peer, Promise, Record, Server, Source, Start};
+use crate::decide::{
+    History, Joining, Seeding, Silence, Step, Unproven, UserFacts, VaultState, View, decide,
+};
+use crate::state::{
+    Comparison, Data, Disk, MemberState, Peer, Promise, Record, Server, Source, Start,
+};
 use std::collections::BTreeMap;
 
 /// What a member's process does next.
@@ -25,7 +29,11 @@ impl World {
     pub(super) fn advance(&mut self, index: usize) -> Result<(), String> {
         if !std::mem::replace(&mut self.nodes[index].is_up, true) {
             self.nodes[index].state.process_id = self.new_id();
-            self.nodes[index].owed = Some((self.vault.cluster_id, values(&self.stored, false)));
+            self.nodes[index].owed = Some((
+                self.vault.cluster_id,
+                values(&self.stored, false),
+                self.stored_users.clone(),
+            ));
         }
         let node = &mut self.nodes[index];
         self.nodes[index].progress = match std::mem::take(&mut node.progress) {
@@ -84,7 +92,7 @@ impl World {
         for (one, other) in
             ready.iter().flat_map(|one| ready.iter().map(move |other| (*one, *other)))
         {
-            if self.is_near(one, other) && self.keys(one) != self.keys(other) {
+            if self.is_near(one, other) && self.content(one) != self.content(other) {
                 return Err(format!("ready members differ: {one} and {other}"));
             }
         }
@@ -94,27 +102,37 @@ impl World {
     /// For a member that is ready, and counts as checked.
     fn check_floor(&mut self, index: usize) -> Result<(), String> {
         let (keys, node) = (self.keys(index), &self.nodes[index]);
-        match (&node.owed, node.state.data()) {
-            (Some((id, owed)), Some(data)) if *id == data.cluster_id && !keys.starts_with(owed) => {
-                Err(format!("old data serves: {index} has {keys:?}, and the vault had {owed:?}"))
+        let cluster_id = node.state.data().map(|data| data.cluster_id);
+        let owed = node.owed.as_ref().filter(|(id, ..)| Some(*id) == cluster_id);
+        let Some((_, owed_keys, owed_users)) = owed else { return Ok(()) };
+        for (own, owed) in [(keys, owed_keys), (users(node.log.committed()), owed_users)] {
+            if !own.starts_with(owed) {
+                return Err(format!(
+                    "old data serves: {index} has {own:?}, and the vault had {owed:?}"
+                ));
             }
-            _ => Ok(()),
         }
+        Ok(())
     }
 
     /// Without old volumes, nobody has old data. Only the log's writer can prove that after a
-    /// compaction.
+    /// compaction, and only the snapshot's source after a change of users.
     fn check_retirement(&mut self, view: &View, reason: &str) -> Result<(), String> {
         if !reason.starts_with("it has started") || self.has_had("set back") {
             return Ok(());
         }
         self.count("stopped for want of a witness");
+        let lacks_witness = |unproven: Unproven| {
+            let start = view.own.record.unchecked.unwrap_or_default();
+            let is_source =
+                |member: &MemberState| (unproven.source, member.process_id) == self.source;
+            start.revision < unproven.revision
+                && view.serving().all(|(member, _)| member.epoch != unproven.epoch)
+                || !start.had_users(unproven.auth_revision)
+                    && !view.serving().any(|(member, _)| is_source(member))
+        };
         match view.history {
-            Some(History::Compacted(_, epoch))
-                if view.serving().all(|(member, _)| member.epoch != epoch) =>
-            {
-                Ok(())
-            }
+            Some(History::Continues(unproven)) if lacks_witness(unproven) => Ok(()),
             _ => Err(format!("a sound member stops: {reason}")),
         }
     }
@@ -164,6 +182,11 @@ impl World {
     }
 
     fn take(&mut self, index: usize, step: Step) -> Result<Progress, String> {
+        if *IS_TRACED {
+            let own = values(self.nodes[index].log.committed(), true);
+            let stored = (values(&self.stored, false), &self.stored_users);
+            println!("{index} has {own:?}, the vault {stored:?}: {step:?}");
+        }
         let (nonce, reaches_store) = (self.new_id(), self.nodes[index].reaches_store);
         let state = &mut self.nodes[index].state;
         if !matches!(step, Step::Checked(_) | Step::Unchecked(_) | Step::CompareWith(_)) {
@@ -181,7 +204,7 @@ impl World {
             }
             Step::Start(start) => {
                 state.last_checked = start;
-                self.record_start(index, Some(start).filter(|_| self.flaw != Some(Flaw::NoFloor)));
+                state.record.unchecked = Some(start).filter(|_| self.flaw != Some(Flaw::NoFloor));
                 self.start(index);
             }
             Step::Unchecked(start) => self.record_start(index, Some(start)),
@@ -212,7 +235,7 @@ impl World {
 
     fn record_start(&mut self, index: usize, unchecked: Option<Start>) {
         let node = &mut self.nodes[index];
-        node.state.record = node.state.with_unchecked(unchecked);
+        node.state.set_unchecked(unchecked);
         node.history = node.history.filter(|_| unchecked.is_some());
     }
 
@@ -229,7 +252,7 @@ impl World {
         let Some(other) = self.find(index, name) else { return };
         if self.follows(index).and(self.follows(other)).is_some() {
             let is_equal =
-                self.keys(index) == self.keys(other) || self.flaw == Some(Flaw::NoComparison);
+                self.content(index) == self.content(other) || self.flaw == Some(Flaw::NoComparison);
             let result = if is_equal { Comparison::Equal } else { Comparison::Differs };
             (!is_equal).then(|| self.count("found members that differ"));
             let process = self.nodes[other].state.process();
@@ -239,14 +262,26 @@ impl World {
 
     fn compare_with_vault(&mut self, index: usize) {
         let (own, stored) = (self.keys(index), values(&self.stored, false));
+        let log = &self.nodes[index].log;
+        let [applied, at_end] = [log.committed(), &log.entries].map(users);
+        let facts = UserFacts {
+            at_end: auth_revision(&at_end),
+            stored: auth_revision(&self.stored_users),
+            stored_revision: self.vault.revision,
+            are_equal: [applied, at_end].contains(&self.stored_users),
+        };
         let (state, vault) = (&mut self.nodes[index].state, &self.vault);
         if let Disk::Holds(data) = &mut state.disk
             && data.cluster_id == vault.cluster_id
             && !data.is_partial
         {
             data.differs = !own.starts_with(&stored) && !stored.starts_with(&own);
+            facts.judge(data, state.record.unchecked);
         }
         state.compared_with = Some((vault.lineage.clone(), vault.revision));
+        if state.data().is_some_and(|data| data.is_hidden) {
+            self.count("asked about users");
+        }
     }
 
     fn check_history(&mut self, index: usize) {
@@ -256,15 +291,24 @@ impl World {
         }
         let (own, keys, vault) = (self.answer(index), self.keys(index), &self.vault);
         let Some(data) = own.data().filter(|_| own.server == Server::Serving) else { return };
+        let sees_users = self.flaw != Some(Flaw::NoUsers);
+        let auth_revision = if sees_users { auth_revision(&self.stored_users) } else { 0 };
+        let continues = |revision| {
+            History::Continues(Unproven {
+                revision,
+                auth_revision,
+                epoch: self.epochs.0,
+                source: self.source.0,
+            })
+        };
         let history = match () {
-            () if self.flaw == Some(Flaw::NoLateCheck) => History::Continues,
+            () if self.flaw == Some(Flaw::NoLateCheck) => History::Continues(Unproven::default()),
             () if vault.replaced_ids.contains(&data.cluster_id) => History::Replaced,
-            () if vault.cluster_id != data.cluster_id => History::Continues,
+            () if vault.cluster_id != data.cluster_id => History::Continues(Unproven::default()),
             () if !data.applied().reaches(vault.position()) => History::Differs,
-            () if self.compacts && data.revision > vault.revision => {
-                History::Compacted(vault.revision, self.epochs.0)
-            }
-            () if keys.starts_with(&values(&self.stored, false)) => History::Continues,
+            () if data.auth_revision < Some(auth_revision) => History::Differs,
+            () if self.compacts && data.revision > vault.revision => continues(vault.revision),
+            () if keys.starts_with(&values(&self.stored, false)) => continues(0),
             () => History::Differs,
         };
         (history == History::Differs).then(|| self.count("found old data late"));
@@ -353,7 +397,11 @@ impl World {
             node.state.data().is_some_and(is_counted) && !self.has_had("set back")
         });
         let mut kept = disks.map(|node| node.log.committed()).chain([&self.stored[..]]);
-        let users = |write: &&u64| write.is_multiple_of(2) || !self.has_had("set back");
+        let users = |write: &&u64| {
+            write.is_multiple_of(2)
+                || self.stored_users.contains(write)
+                || !self.has_had("set back")
+        };
         match kept.find(|entries| {
             !self.history(old, entries).iter().filter(users).all(|one| writes.contains(one))
         }) {
@@ -408,7 +456,7 @@ impl World {
         log.describe(&mut data, true);
         self.inherited.insert(cluster_id, writes);
         self.lost_ids.extend(seeding.has_lost_members.then_some(old));
-        (self.stored, self.epochs) = Default::default();
+        (self.stored, self.stored_users, self.epochs) = Default::default();
         self.vault = VaultState {
             lineage: cluster_id.to_string(),
             has_data: true,

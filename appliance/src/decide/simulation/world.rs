@@ -1,15 +1,20 @@
 //! The model: members with volumes and copies of them, at up to two sites, and a vault.
 
-use super::raft::{Change, Log, values};
+use super::raft::{Change, Log, users, values};
 use super::steps::Progress;
 use crate::decide::tests::member;
 use crate::decide::{Confirmation, History, VaultState};
-use crate::state::{Disk, MemberState, Order, Promise, Record, Server, Source};
+use crate::state::{Disk, MemberState, Order, Peer, Promise, Record, Server, Source};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::LazyLock;
 
 /// The nodes of the first site, of which [`World::size`] are in use. The second site follows.
 pub(super) const SITE: usize = 5;
+
+/// A single schedule prints its steps.
+pub(super) static IS_TRACED: LazyLock<bool> =
+    LazyLock::new(|| std::env::var("SCHEDULES").is_ok_and(|count| count == "1"));
 
 /// A part of the protocol that is left out, to see the simulation fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,6 +34,8 @@ pub(super) enum Flaw {
     NoFloor,
     /// A store that is late finds nothing wrong.
     NoLateCheck,
+    /// The late check sees only keys.
+    NoUsers,
     /// All members count as equal.
     NoComparison,
     /// A stranger does not wait for the sign of an idle cluster.
@@ -60,8 +67,8 @@ pub(super) struct Node {
     pub(super) reaches_store: bool,
     pub(super) is_asking: bool,
     pub(super) history: Option<History>,
-    /// The vault's cluster and keys when this process has first asked for them.
-    pub(super) owed: Option<(u64, Vec<u64>)>,
+    /// The vault's cluster, keys and users when this process has first asked for them.
+    pub(super) owed: Option<(u64, Vec<u64>, Vec<u64>)>,
     pub(super) progress: Progress,
     pub(super) confirmation: Confirmation,
 }
@@ -78,7 +85,11 @@ pub(super) struct World {
     pub(super) vault: VaultState,
     /// The entries of its cluster that the vault has.
     pub(super) stored: Vec<(u64, Change)>,
-    /// The epoch of the log that has the last of them, and the last epoch.
+    /// The users in its last snapshot.
+    pub(super) stored_users: Vec<u64>,
+    /// The member and the process that gave it.
+    pub(super) source: (u64, u64),
+    /// The epoch of the log that has the last of those entries, and the last epoch.
     pub(super) epochs: (Option<u64>, Option<u64>),
     /// The clusters that the claim calls lost.
     pub(super) lost_ids: Vec<u64>,
@@ -111,6 +122,9 @@ impl World {
     }
 
     pub(super) fn count(&mut self, event: &'static str) {
+        if *IS_TRACED {
+            println!("{event}");
+        }
         *self.events.entry(event).or_default() += 1;
     }
 
@@ -147,6 +161,13 @@ impl World {
     pub(super) fn keys(&mut self, index: usize) -> Vec<u64> {
         self.catch_up(index);
         values(self.nodes[index].log.committed(), false)
+    }
+
+    /// What another member can compare: the keys, the users and the member list.
+    pub(super) fn content(&mut self, index: usize) -> (Vec<u64>, Vec<u64>, Vec<Peer>) {
+        let keys = self.keys(index);
+        let data = self.nodes[index].state.data().cloned().unwrap_or_default();
+        (keys, users(self.nodes[index].log.committed()), data.members)
     }
 
     /// Half of all writes, like those of users, raise no revision.
@@ -188,6 +209,10 @@ impl World {
             self.vault.revision = log.revision_at(log.applied);
             self.vault.raft_index = log.applied as u64;
             self.vault.members.clone_from(&node.state.configured);
+            if node.state.record.unchecked.is_none() {
+                self.stored_users = users(&self.stored);
+                self.source = (node.state.data().unwrap().member_id, node.state.process_id);
+            }
         }
     }
 
@@ -198,7 +223,7 @@ impl World {
         let MemberState { record, mut disk, installation, .. } = std::mem::take(&mut node.state);
         if let Disk::Holds(data) = &mut disk {
             node.log.describe(data, true);
-            data.differs = false;
+            (data.differs, data.is_hidden, data.lacks_users) = Default::default();
         }
         let blank = member(index - site.start, 0..site.len(), &installation);
         node.state = MemberState { record, disk, ..blank };
