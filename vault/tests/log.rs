@@ -442,3 +442,31 @@ async fn the_last_state_of_an_ended_history_is_kept_although_only_the_log_holds_
         assert_eq!(follow(&vault, Until::End).await.1, records);
     }
 }
+
+#[tokio::test]
+async fn the_log_before_a_suspected_loss_is_kept_with_its_snapshot_and_later_epochs_expire() {
+    const START_MS: i64 = 1_800_000_000_000;
+    let clock = ManualClock::new(START_MS);
+    let inner: Inner = Arc::new(Clocked::new(memory(), clock.clone()));
+    let mut vault = Vault::init(over(inner), options_with(1, clock.clone())).await.unwrap();
+    let mut etcd = Etcd::filled(5, 40);
+    small_snapshot(&mut vault, &etcd).await;
+    etcd.put_keys(15, 40);
+    for (unbroken_after, after, through) in [(5, 5, 8), (5, 8, 12), (15, 15, 20)] {
+        let mut writer = begin(&mut vault, after).await.unwrap();
+        let message = LogObject { unbroken_after, ..LogObject::default() };
+        append_with(&vault, &mut writer, &etcd, through, message).await.unwrap();
+    }
+    let held = vault.snapshots()[0].number;
+    vault.hold(held, Vault::SUSPECTED_LOSS, START_MS + 30 * 24 * HOUR_MS).await.unwrap();
+    small_snapshot(&mut vault, &etcd).await;
+    begin(&mut vault, 20).await.unwrap();
+    for (days, epochs, records) in [(29, 3, between(&etcd, 5, 12)), (2, 1, Vec::new())] {
+        clock.forward(days * 24 * HOUR_MS);
+        for _ in 0..3 {
+            vault.prune(&prune_all_but_newest(Duration::ZERO)).await.unwrap();
+        }
+        assert_eq!(follow(&vault, Until::End).await.1, records);
+        assert_eq!(vault.head().log_epochs().len(), epochs);
+    }
+}

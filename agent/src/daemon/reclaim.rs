@@ -5,7 +5,8 @@ use crate::care::reclaim::{Backup, Error, Reclaim};
 use crate::care::{Inspector, Pressure};
 use crate::config::CareConfig;
 use crate::context::Context;
-use crate::log::{LogLink, Role};
+use crate::etcd::survey;
+use crate::log::{LogLink, Role, copy, rival};
 use holdfast_vault::agents;
 use jiff::Timestamp;
 use std::cell::{Cell, RefCell};
@@ -106,6 +107,14 @@ async fn run(context: &Context, care: &CareConfig, pressure: Pressure) -> Result
     let config = &*context.config;
     let vault =
         context.open_vault().await.map_err(|error| format!("it needs a backup first: {error}"))?;
+    // A copy that has freed itself would get the log. But `holdfast run` must not stay full.
+    if pressure == Pressure::NoSpace
+        && vault.head().claim.is_none()
+        && rival::is_possible(&vault, &context.shared.lock().state)
+        && copy::has_other_processes(context, &survey::connect(&config.etcd)?, &vault).await?
+    {
+        return Err(copy::MAY_BE_COPY.into());
+    }
     let mut inspector = Inspector::new(config.etcd.clone(), care.clone(), Some(config));
     inspector.learn_rooms(&agents::read(vault.access()).await?, Timestamp::now().as_millisecond());
     let say = |step: String| tracing::info!(step, "Reclaiming space.");

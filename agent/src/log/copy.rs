@@ -2,7 +2,7 @@
 //! write, but their processes have started at different times.
 //!
 //! A cluster whose members have all restarted looks like a copy too. So this refusal is not kept,
-//! and does not hold for a requested backup, which `reclaim` needs.
+//! and does not hold for a person's backup or `reclaim`.
 
 use crate::context::Context;
 use crate::etcd::voters::Voters;
@@ -17,7 +17,8 @@ pub(crate) const MAY_BE_COPY: &str = "etcd has the alarm NOSPACE, and the last w
      has seen other processes of etcd, so one of two clusters may be a copy. Stop the agent of any \
      rehearsal, and run `holdfast reclaim` in the right cluster";
 
-/// Whether each member that can be compared has another process than the vault's status names.
+/// Whether each member that can be compared has another process than the vault's status names,
+/// or that status is lost.
 #[holdfast_vault::boxed(?Send)]
 pub(crate) async fn has_other_processes(
     context: &Context,
@@ -26,7 +27,8 @@ pub(crate) async fn has_other_processes(
 ) -> Result<bool, ChainError> {
     let stored = match status::read(vault.access()).await {
         Err(AccessError::Store(error)) if error.is_temporary() => return Err(error.into()),
-        read => Report::of(&read.unwrap_or_default()).unwrap_or_default().started_ms,
+        Err(_) => return Ok(true),
+        Ok(status) => Report::of(&status).unwrap_or_default().started_ms,
     };
     let etcd = &context.config.etcd;
     let voters =

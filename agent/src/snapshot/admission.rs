@@ -8,13 +8,17 @@ use crate::etcd::member::{Candidate, MemberStatus, NoMember};
 use crate::log::rival::{self, Rule, Twin};
 use crate::log::{Role, copy};
 use crate::report::alarm::{Alarm, AlarmId};
+use crate::report::hooks;
 use crate::report::state::ClusterMark;
 use holdfast_policies::duration::millis;
 use holdfast_policies::history::{self, Admission, Doubts};
 use holdfast_restore::evidence::is_refused;
 use holdfast_vault::Vault;
 use holdfast_vault::snapshot::{IfSuspect, Outcome, SnapshotOptions};
-use std::time::Instant;
+use std::time::Duration;
+
+/// How long a backup waits for the member to check its start.
+const START_CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Round<'_> {
     /// Fails unless the cluster may begin a lineage. Gives whether that lineage is confirmed.
@@ -62,26 +66,15 @@ impl Round<'_> {
         }
     }
 
-    /// Under `holdfast run`: whether this snapshot would replace the compacted records or the users
-    /// with which the member has yet to compare its start. It first waits a moment for that.
-    pub(super) async fn hides_unchecked_start(
-        &self,
-        vault: &Vault,
-        taken: &MemberSnapshot,
-        is_compacted: bool,
-    ) -> Result<bool, RoundError> {
-        if self.takes_over || vault.relief_of().is_some() || !is_start_unchecked() {
-            return Ok(false);
-        }
-        let both = [vault.newest_facts().await?, taken.content.source().facts()];
-        if !is_compacted && both.iter().all(|facts| facts.user_count + facts.role_count == 0) {
-            return Ok(false);
-        }
-        let (began, limit) = (Instant::now(), self.config.timings.chain_poll);
-        while is_start_unchecked() && began.elapsed() < limit {
-            tokio::time::sleep(limit / 30).await;
-        }
-        Ok(is_start_unchecked())
+    /// Under `holdfast run`: whether a snapshot would replace the state with which the member has
+    /// yet to compare its start.
+    pub(super) async fn hides_unchecked_start(&self, vault: &Vault) -> bool {
+        let checked = async {
+            while !self.takes_over && vault.relief_of().is_none() && is_start_unchecked() {
+                tokio::time::sleep(START_CHECK_TIMEOUT / 100).await;
+            }
+        };
+        tokio::time::timeout(START_CHECK_TIMEOUT, checked).await.is_err()
     }
 
     /// Whether the log's writer is an agent of this cluster that may follow an outvoted member.
@@ -246,14 +239,16 @@ impl Round<'_> {
     ) -> Result<(), RoundError> {
         let kept_ms = millis(self.context.known_policy(vault.chain()).lineages());
         let until_ms = self.now_ms.saturating_add(kept_ms);
-        vault.hold(number, "etcd may have lost its data", until_ms).await?;
+        vault.hold(number, Vault::SUSPECTED_LOSS, until_ms).await?;
         alarms.push(Alarm::new(AlarmId::SnapshotFinding, &text));
         self.keep_suspicion(text);
         Ok(())
     }
 
-    /// Makes this an alarm of the next round that completes.
+    /// Makes this an alarm of the next round that completes. Hooks hear of no second alarm, and the
+    /// log's gap is often the first, so they get an event too.
     pub(super) fn keep_suspicion(&self, text: String) {
+        hooks::report_shortfall(self.config, &self.context.shared, &text);
         let mut current = self.context.shared.lock();
         current.state.unreported_loss = Some(text);
         if let Err(error) = current.save(&self.config.state_directory) {

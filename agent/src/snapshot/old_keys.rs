@@ -56,24 +56,38 @@ impl Round<'_> {
         tracing::info!("Comparing etcd's old keys with the vault's newest state.");
         let number = vault.chain().catalogue().latest().map_or(0, |latest| latest.number);
         let compared = if_readable(compare(vault, taken.content.clone()).await)?;
-        match compared.unwrap_or_else(Compared::Unreadable) {
-            Compared::Differs(reason) => return Ok(Some(reason)),
-            _ if self.takes_over => {}
-            Compared::Unreadable(reason) => self.keep_suspicion(format!(
-                "it is not known whether etcd has lost writes: it may have restarted, has \
-                 compacted revision {end}, and cannot be compared with the vault: {reason}. Check \
-                 that no member has started on an old disk"
-            )),
-            Compared::Lacks(what) if restart == Restart::Likely => {
-                let text = format!(
-                    "it is not known whether etcd has lost writes: it may have restarted, lacks \
-                     {what}, and has compacted its history. If a member has started on an old \
-                     disk, restore that revision; snapshot {number} is kept"
-                );
-                self.keep_and_raise(vault, number, text, alarms).await?;
+        let sign = match (compared.unwrap_or_else(Compared::Unreadable), restart) {
+            (Compared::Differs(reason), _) => return Ok(Some(reason)),
+            _ if self.takes_over => return Ok(None),
+            (Compared::Unreadable(reason), _) => {
+                self.keep_suspicion(format!(
+                    "it is not known whether etcd has lost writes: it may have restarted, has \
+                     compacted revision {end}, and cannot be compared with the vault: {reason}. \
+                     Check that no member has started on an old disk"
+                ));
+                return Ok(None);
             }
-            Compared::Continues | Compared::Lacks(_) => {}
-        }
+            (Compared::Lacks(what), Restart::Likely | Restart::OnOldDisks) => {
+                format!("may have restarted, lacks {what}")
+            }
+            (Compared::Continues, Restart::OnOldDisks) => {
+                format!("has restarted without a higher raft term than at revision {end}")
+            }
+            (Compared::Lacks(what), Restart::Unknown) => {
+                self.context.shared.lock().not_compared.get_or_insert(format!(
+                    "etcd lacks {what}, which counts as a deletion; its /metrics cannot rule out a \
+                     restart on an old disk"
+                ));
+                return Ok(None);
+            }
+            _ => return Ok(None),
+        };
+        let text = format!(
+            "it is not known whether etcd has lost writes: it {sign}, and has compacted its \
+             history. If a member has started on an old disk, restore that revision; snapshot \
+             {number} is kept"
+        );
+        self.keep_and_raise(vault, number, text, alarms).await?;
         Ok(None)
     }
 

@@ -113,7 +113,7 @@ impl Round<'_> {
     ) -> Result<Outcome, RoundError> {
         let (before, end) = (vault.head().lineage.clone(), compacted_end(vault, taken).await?);
         let (mut differs, processes) = (None, self.processes(taken).await?);
-        if self.hides_unchecked_start(vault, taken, end.is_some()).await? {
+        if self.hides_unchecked_start(vault).await {
             return Ok(Outcome::Late { reason: UNCHECKED.to_owned() });
         }
         if let Some(end) = end {

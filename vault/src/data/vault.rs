@@ -192,6 +192,10 @@ impl Vault {
         .await
     }
 
+    /// The reason of a hold that also keeps the log after its snapshot, up to the next gap.
+    #[doc(hidden)]
+    pub const SUSPECTED_LOSS: &'static str = "etcd may have lost its data";
+
     /// Keeps a snapshot and every object that it needs until `expires_ms`: for drills and
     /// investigations.
     pub async fn hold(

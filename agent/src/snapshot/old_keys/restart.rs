@@ -24,9 +24,13 @@ pub(in crate::snapshot) struct Processes {
 pub(super) enum Restart {
     /// The same process, under the same leader, has given both snapshots.
     Excluded,
-    /// Neither a term nor a start time suggests one.
-    NoSign,
+    /// That member and a majority have run all the time.
+    OfMinority,
+    /// Neither a term nor a start time suggests one, but start times are missing or close.
+    Unknown,
     Likely,
+    /// All have restarted without a higher term, which only old disks allow.
+    OnOldDisks,
 }
 
 impl Processes {
@@ -45,14 +49,33 @@ impl Processes {
         {
             return Restart::Excluded;
         }
-        let has_new_term = self.term != stored.raft_term;
-        let since_ms = stored.taken_ms - if has_new_term { SKEW_MS } else { 0 };
-        let has_restarted = |member: &u64| match is_same(*member) {
-            Some(false) => true,
-            Some(true) if is_own => false,
-            _ => self.start_of(*member).map_or(has_new_term, |start_ms| start_ms > since_ms),
+        let is_older = |member, ms| self.start_of(member).map(|start_ms| start_ms < ms);
+        let has_run_on = |member: &u64| match is_same(*member) {
+            Some(is_same) => is_same,
+            None => is_older(*member, stored.taken_ms - SKEW_MS) == Some(true),
         };
-        if self.started_ms.keys().any(has_restarted) { Restart::Likely } else { Restart::NoSign }
+        let members = || self.started_ms.keys();
+        if self.source.as_ref().is_some_and(has_run_on)
+            && members().filter(|member| has_run_on(member)).count() * 2 > members().count()
+        {
+            return Restart::OfMinority;
+        }
+        // A step of a member's clock moves its start time too, but not into the present.
+        let is_new = |member: &u64| {
+            is_same(*member) == Some(false)
+                && is_older(*member, stored.taken_ms - SKEW_MS) == Some(false)
+        };
+        if is_own && self.term <= known.term && members().all(is_new) {
+            return Restart::OnOldDisks;
+        }
+        let is_later = |member: &u64| {
+            is_same(*member) == Some(false) || is_older(*member, stored.taken_ms) == Some(false)
+        };
+        if self.term != stored.raft_term || members().any(is_later) {
+            Restart::Likely
+        } else {
+            Restart::Unknown
+        }
     }
 }
 
@@ -76,10 +99,13 @@ mod tests {
         let earlier = Processes { snapshot: (8, 0), ..own.clone() };
         for (case, term, starts, known, expected) in [
             ("nothing", 3, [old, recent], &own, Excluded),
-            ("another agent's snapshot", 3, [old, recent], &earlier, NoSign),
-            ("an election", 4, [old, recent], &own, NoSign),
-            ("an election, without a state", 4, [old, old], &lost, NoSign),
-            ("no metrics", 3, [None, None], &own, NoSign),
+            ("another agent's snapshot", 3, [old, recent], &earlier, OfMinority),
+            ("an election", 4, [old, recent], &own, OfMinority),
+            ("an election, without a state", 4, [old, old], &lost, OfMinority),
+            ("no metrics", 3, [None, None], &own, Unknown),
+            ("a recent start, without a state", 3, [recent, recent], &lost, Unknown),
+            ("all, in a new term", 4, [new, new], &own, Likely),
+            ("all, in the same term", 3, [new, new], &own, OnOldDisks),
             ("a new term, without metrics", 4, [None, None], &own, Likely),
             ("another member", 4, [old, new], &own, Likely),
             ("a repeated term and a wrong clock", 3, [Some(6), recent], &earlier, Likely),
@@ -88,5 +114,8 @@ mod tests {
         ] {
             assert_eq!(processes(term, starts).restart_since(&stored, known), expected, "{case}");
         }
+        let mut with_silent_member = processes(4, [old, recent]);
+        with_silent_member.started_ms.insert(3, None);
+        assert_eq!(with_silent_member.restart_since(&stored, &own), OfMinority);
     }
 }

@@ -187,8 +187,11 @@ async fn a_full_twin_does_not_get_the_log_while_the_right_agent_is_down() {
     own.signal("TERM");
     own.ended().await;
     write(&copy.client(), [delete("first")]).await;
+    super::configure(&site, AUTOMATIC, "");
     let mut other = Agent::start(&site, &[]);
     other.says(503, "may be a copy").await;
+    other.logged("Cannot reclaim space.").await;
+    assert!(copy.ctl(&["alarm", "list"]).contains("NOSPACE"));
     assert_eq!(other.metric(ACTIVE), Some(0.0));
     assert_eq!(configured(&rig.site, "get first").await.out, "1");
     let mut own = active(&rig.site).await;

@@ -5,12 +5,14 @@
 //! that a running restore can finish.
 //!
 //! The log after the last snapshot of an ended lineage holds that history's last state. It stays
-//! for `retention.lineages`, and keeps that snapshot.
+//! for `retention.lineages`, and keeps that snapshot. The log before a suspected loss of data stays
+//! as long as the hold on its snapshot.
 //!
 //! An unavailable object expires when it would if it were readable, or later.
 
 use crate::chain::{Chain, ChainError};
 use crate::data::log::{LONGEST_EPOCH, Log, Mark, Place, Run};
+use crate::data::vault::Vault;
 use holdfast_policies::duration::millis;
 
 use super::PruneOptions;
@@ -115,6 +117,22 @@ async fn kept_ends<'c>(
     Ok(kept)
 }
 
+/// The lowest revision of a snapshot that is held for a suspected loss, and from which the log
+/// reaches this epoch without a gap; `i64::MAX`: there is none.
+async fn held_base(chain: &Chain, log: &Log, run: &Run, now_ms: i64) -> Result<i64, ChainError> {
+    let holds = chain.head().holds.iter();
+    let holds =
+        holds.filter(|hold| hold.reason == Vault::SUSPECTED_LOSS && hold.expires_ms > now_ms);
+    let mut held = Vec::from_iter(holds.filter_map(|hold| chain.catalogue().get(hold.snapshot)));
+    held.retain(|entry| entry.lineage_id == run.listed.lineage_id);
+    if !held.is_empty()
+        && let Some(first) = log.first_where(run, run.numbers.clone(), &|_| true).await?
+    {
+        held.retain(|entry| entry.revision >= first.message.unbroken_after);
+    }
+    Ok(held.iter().map(|entry| entry.revision).min().unwrap_or(i64::MAX))
+}
+
 impl Expiry {
     /// Looks up where the anchor lies in each epoch.
     pub(crate) async fn find(
@@ -138,6 +156,7 @@ impl Expiry {
         for (run, next) in runs.filter(|(run, _)| run.listed.since_number < anchor.number) {
             let epoch = &run.listed;
             let covered = bases.get(&epoch.lineage_id[..]).copied().unwrap_or(i64::MAX);
+            let covered = covered.min(held_base(chain, log, run, now_ms).await?);
             let is_kept = |object: Mark| object.through > covered || object.sealed_ms > start_ms;
             // The chain tells which packs expire, also if they cannot be read.
             let packs = || log.packs().among(epoch.epoch, run.numbers.clone());
