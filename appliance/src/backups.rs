@@ -1,7 +1,7 @@
 //! What a member reads from the vault, and the snapshots that it stores without its agent.
 
-use crate::context::now_ms;
-use crate::decide::VaultState;
+use crate::context::{describe, now_ms};
+use crate::decide::{StoredUsers, VaultState};
 use crate::settings::Settings;
 use crate::state::{Data, MemberState, Source};
 use anyhow::{anyhow, bail};
@@ -11,6 +11,7 @@ use holdfast_agent::snapshot::import::source_of_member;
 use holdfast_agent::stop::Stop;
 use holdfast_agent::vaults::candidates::{Places, collect};
 use holdfast_agent::vaults::{self, OpenError, VaultPlace, verify::verify};
+use holdfast_core::buckets::SmallBuckets;
 use holdfast_policies::choice::Holder;
 use holdfast_restore::candidates::{DefaultState, find_default_state};
 use holdfast_restore::fetch::{FetchError, small_buckets};
@@ -77,6 +78,12 @@ pub(crate) fn claim(member: &MemberState, cluster_id: u64, replaced_ids: &[u64])
     }
 }
 
+/// The users of a snapshot, without its source.
+pub(crate) fn stored_users(small: &SmallBuckets, raft_index: u64) -> StoredUsers {
+    let auth_revision = Some(small.auth_revision());
+    StoredUsers { auth_revision, is_enabled: small.is_auth_enabled(), raft_index, source: 0 }
+}
+
 impl Backups {
     pub(crate) async fn open(settings: &Settings) -> anyhow::Result<Backups> {
         Ok(Backups::of(open_vault(settings).await?).await)
@@ -113,23 +120,37 @@ impl Backups {
         entry.map_or(0, |entry| entry.raft_index)
     }
 
-    /// The auth revision of its newest state, and the member that gave it; zeros if that is lost.
-    pub(crate) async fn users(&mut self) -> anyhow::Result<(u64, u64)> {
-        let Ok(newest) = &self.newest else { return Ok((0, 0)) };
+    /// Those of its newest state.
+    pub(crate) async fn users(&mut self) -> anyhow::Result<StoredUsers> {
+        let unreadable = StoredUsers { raft_index: self.raft_index(), ..StoredUsers::default() };
+        let Ok(newest) = &self.newest else { return Ok(unreadable) };
         let read = async {
             let reader = self.vault.reader(newest.selected.number).await?;
-            Ok((small_buckets(&reader).await?.auth_revision(), reader.facts().etcd_member_id))
+            let source = reader.facts().etcd_member_id;
+            Ok(StoredUsers {
+                source,
+                ..stored_users(&small_buckets(&reader).await?, unreadable.raft_index)
+            })
         };
         match read.await {
-            Err(FetchError::Snapshot(error)) if error.is_lost_or_unavailable() => Ok((0, 0)),
+            Err(FetchError::Snapshot(error)) if error.is_lost_or_unavailable() => Ok(unreadable),
             read => Ok(read?),
         }
     }
 
     /// Fails if no claim could be committed, or if the newest commits are lost.
     pub(crate) async fn state(&self) -> anyhow::Result<VaultState> {
-        self.vault.chain().check_writable()?;
-        self.vault.chain().check_head().await?;
+        let mut state = self.readable_state().await?;
+        state.unwritable.take().map_or(Ok(state), |reason| Err(anyhow!(reason)))
+    }
+
+    pub(crate) async fn readable_state(&self) -> anyhow::Result<VaultState> {
+        let chain = self.vault.chain();
+        let checked = async {
+            chain.check_writable()?;
+            anyhow::Ok(chain.check_head().await?)
+        };
+        let unwritable = checked.await.err().as_ref().map(describe);
         let ((lineage, revision), claim) = (self.position(), self.vault.head().claim.as_ref());
         let members = claim.into_iter().flat_map(|claim| &claim.members);
         let members = members
@@ -144,6 +165,7 @@ impl Backups {
                 None => self.vault.newest_facts().await?.etcd_cluster_id,
             },
             damage: self.newest.as_ref().err().filter(|_| self.has_data()).cloned(),
+            unwritable,
             doubt: None,
             candidates: Vec::new(),
             installation: claim.map(|claim| claim.installation.clone()),

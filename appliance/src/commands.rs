@@ -128,6 +128,9 @@ async fn recover(
     }
     survey::add_vault(context, &mut view).await;
     let vault = view.vault.clone().transpose().map_err(|reason| anyhow!("the vault: {reason}"))?;
+    if let Some(reason) = vault.as_ref().and_then(|vault| vault.unwritable.as_ref()) {
+        bail!("the vault: {reason}");
+    }
     for name in &lost {
         ensure!(view.members().all(|member| member.name != *name), "--lost {name}: it answers");
         ensure!(view.others.contains_key(name), "--lost {name}: there is no such member");

@@ -28,7 +28,7 @@ pub(crate) async fn is_equal(
     let theirs = serving(answer)?;
     let after = serving(context.status.state().await)?;
     ensure!(members(&before) == members(&after), "the members have just changed");
-    if !lies_between(&before, &theirs, &after) || has_other_users(context, &after, other).await? {
+    if !lies_between(&before, &theirs, &after) || has_other_users(context, &after, other).await {
         return Ok(false);
     }
     let server = &context.settings.server;
@@ -49,26 +49,15 @@ pub(crate) async fn is_equal(
 }
 
 /// Two histories may have changed their users equally often. Only a login shows that.
-async fn has_other_users(
-    context: &Context,
-    own: &Data,
-    other: &MemberState,
-) -> anyhow::Result<bool> {
-    let Some(theirs) = other.data().filter(|_| own.auth_revision > Some(1)) else {
-        return Ok(false);
-    };
+async fn has_other_users(context: &Context, own: &Data, other: &MemberState) -> bool {
+    let Some(theirs) = other.data().filter(|_| own.auth_revision > Some(1)) else { return false };
     let own_urls = context.status.get().state.client_urls;
     let pair = [(own.member_id, &own_urls[..]), (theirs.member_id, &other.client_urls[..])];
-    match have_same_users(&context.settings.agent.etcd, pair).await {
-        Ok(true) => {}
-        Ok(false) => {
-            let now = serving(context.status.state().await)?;
-            ensure!(now.auth_revision == own.auth_revision, "the users have just changed");
-            return Ok(true);
-        }
-        Err(reason) => tracing::warn!(reason, "The users are compared only by their revision."),
+    let are_same = have_same_users(&context.settings.agent.etcd, pair).await;
+    if let Err(reason) = &are_same {
+        tracing::warn!(reason, "The users are compared only by their revision.");
     }
-    Ok(false)
+    are_same == Ok(false)
 }
 
 fn serving(member: MemberState) -> anyhow::Result<Data> {

@@ -17,8 +17,7 @@ mod tests;
 mod users;
 mod view;
 
-pub(crate) use readiness::DIVERGED;
-pub(crate) use users::UserFacts;
+pub(crate) use users::{OwnUsers, StoredUsers};
 pub(crate) use view::{History, Silence, Unproven, VaultState, View};
 
 use crate::state::{Data, Disk, MemberState, Peer, Record, Server, Source, Start};
@@ -42,6 +41,8 @@ pub(crate) enum Step {
     Wait(String),
     /// Nothing, until a person has answered this.
     Ask(String),
+    /// The same, and it records that its data differs from that of other members.
+    Diverged(String),
     /// Nothing: a person has taken the member out.
     Idle,
     /// Records an unchecked start at this position, and starts the server on its data.

@@ -54,8 +54,8 @@ async fn compare(
         return Ok(None);
     }
     let mut backups = Backups::open(&context.settings).await?;
-    let vault = backups.state().await?;
-    let (auth_revision, source) = backups.users().await?;
+    let vault = backups.readable_state().await?;
+    let users = backups.users().await?;
     // This comes after the vault, so a healthy member has all that was read.
     let own = context.status.state().await;
     let Some(data) = own.data().filter(|_| own.server == Server::Serving) else { return Ok(None) };
@@ -66,7 +66,7 @@ async fn compare(
         return Ok(Some(History::Continues(Unproven::default())));
     }
     if !data.applied().reaches(vault.position())
-        || data.auth_revision.is_some_and(|own| own < auth_revision)
+        || data.auth_revision.is_some_and(|own| Some(own) < users.auth_revision)
     {
         return Ok(Some(History::Differs));
     }
@@ -88,12 +88,16 @@ async fn compare(
             false
         }
     };
+    let is_auth_enabled = match context.status.get().server.filter(|_| users.is_enabled) {
+        Some(server) => server.is_auth_enabled(&context.settings).await.unwrap_or(false),
+        None => false,
+    };
     let mut epochs = backups.vault.head().log_epochs().iter();
     let epoch = epochs.rfind(|epoch| epoch.after_revision < vault.revision);
     Ok(Some(History::Continues(Unproven {
         revision: if is_compared { 0 } else { vault.revision },
-        auth_revision,
-        source,
+        users,
+        is_auth_enabled,
         epoch: epoch.map(|epoch| epoch.epoch),
     })))
 }

@@ -50,6 +50,8 @@ struct Member {
     step: Option<Step>,
     /// Whether `run.rootPasswordFile` has had its effect.
     has_checked_auth: bool,
+    /// Whether the disk has refused its record. The agent takes no backup on an unchecked one.
+    has_unsaved_record: bool,
     /// When the comparisons that have failed are repeated, and the pause before that.
     compare_again: Option<(Instant, Duration)>,
 }
@@ -88,6 +90,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         confirmation: Confirmation::default(),
         step: None,
         has_checked_auth: false,
+        has_unsaved_record: false,
         compare_again: None,
     };
     let end = tokio::select! {
@@ -174,9 +177,15 @@ async fn store_last_writes(context: &Context) -> anyhow::Result<()> {
         // After a compaction, or if only users differ, the vault would take old data.
         if let Some(start) = view.own.record.unchecked {
             ensure!(
-                start.revision >= stored.revision && start.had_users(backups.users().await?.0),
+                start.revision >= stored.revision && backups.users().await?.were_in(start, false),
                 "it is not known whether its data continues the vault's"
             );
+            // Otherwise the next check would compare that start with this snapshot.
+            context.save(Record {
+                unchecked: None,
+                logged_epoch: None,
+                ..context.status.get().state.record
+            })?;
         }
         let ids = (data.cluster_id, data.member_id);
         let known = backups.vault.head().number;
@@ -248,7 +257,9 @@ impl Member {
             Step::ReadVault => {}
             Step::Serve(checked) => self.serve(&view, *checked).await?,
             Step::Wait(what) => status.announce(Phase::Waiting, format!("waits for {what}")),
-            Step::Ask(question) => {
+            Step::Ask(question) | Step::Diverged(question) => {
+                let has_diverged = matches!(step, Step::Diverged(_));
+                self.note(|state| state.record.has_diverged |= has_diverged);
                 status.update(|current| current.state.has_majority = false);
                 status.announce(Phase::Asking, format!("needs a person: {question}"));
             }
@@ -257,10 +268,10 @@ impl Member {
                 "has left the cluster; `holdfast member join` brings it back",
             ),
             Step::Start(start) => self.start_on_data(&view.own, *start).await?,
-            Step::Unchecked(start) => self.note_unchecked(Some(*start)),
+            Step::Unchecked(start) => self.note(|state| state.set_unchecked(Some(*start))),
             Step::Checked(processes) => {
                 status.update(|current| current.state.checked_with.clone_from(processes));
-                self.note_unchecked(None);
+                self.note(|state| state.set_unchecked(None));
                 context.history.set(None);
             }
             Step::CompareWith(name) => self.compare_with(&view, name).await,
@@ -347,12 +358,18 @@ impl Member {
         Ok(())
     }
 
-    /// A full disk must not make the member unready.
-    fn note_unchecked(&self, unchecked: Option<Start>) {
+    /// Changes its record even if the disk is full, which must not make the member unready.
+    fn note(&mut self, change: impl FnOnce(&mut MemberState)) {
         let status = &self.context.status;
-        status.update(|current| current.state.set_unchecked(unchecked));
-        if let Err(error) = self.context.save(status.get().state.record) {
-            tracing::error!(error = describe(&error), "Cannot record what is known of its start.");
+        let before = status.get().state.record;
+        status.update(|current| change(&mut current.state));
+        let record = status.get().state.record;
+        if record != before || self.has_unsaved_record {
+            let failure = self.context.save(record).err();
+            if let Some(error) = failure.as_ref().filter(|_| !self.has_unsaved_record) {
+                tracing::error!(error = describe(error), "Cannot write the member's record.");
+            }
+            self.has_unsaved_record = failure.is_some();
         }
     }
 
@@ -388,6 +405,7 @@ impl Member {
     }
 
     async fn serve(&mut self, view: &View, checked: Option<Start>) -> anyhow::Result<()> {
+        self.note(|state| state.record.has_diverged = false);
         let Context { settings, status, .. } = &*self.context;
         if let Some(checked) = checked {
             status.update(|current| current.state.last_checked = checked);

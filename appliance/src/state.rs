@@ -30,6 +30,8 @@ pub(crate) struct Record {
     pub(crate) has_left: bool,
     /// What its join has found, if the members had different data. It is not ready on this data.
     pub(crate) difference: Option<String>,
+    /// Whether its data has differed from that of other members, and it has not served since.
+    pub(crate) has_diverged: bool,
     pub(crate) last_recovery: Option<LastRecovery>,
     /// Set from a start until its data is known to continue the vault's.
     pub(crate) unchecked: Option<Start>,
@@ -52,7 +54,7 @@ pub(crate) struct Start {
     pub(crate) end: Position,
     /// The revision that it had applied, which no leader with old data can take from it.
     pub(crate) revision: i64,
-    /// The same for its users; see [`Data::auth_revision`].
+    /// The same for its users; see [`Data::auth_revision`]. 0: not known.
     #[serde(default, rename = "authRevision")]
     pub(crate) auth_revision: u64,
 }
@@ -282,11 +284,6 @@ impl Start {
         }
     }
 
-    /// Whether it had applied the users of this auth revision. Every cluster begins with 1.
-    pub(crate) fn had_users(self, auth_revision: u64) -> bool {
-        self.auth_revision.max(1) >= auth_revision
-    }
-
     pub(crate) fn min(self, other: Start) -> Start {
         Start {
             end: self.end.min(other.end),
@@ -396,8 +393,9 @@ impl MemberState {
     /// Notes that its running server is checked, or else counts as started at this position.
     pub(crate) fn set_unchecked(&mut self, unchecked: Option<Start>) {
         let record = &mut self.record;
-        if record.unchecked.is_none() {
-            (self.was_checked, record.logged_epoch) = (true, self.epoch);
+        match record.unchecked {
+            Some(start) => self.last_checked = self.last_checked.max(start),
+            None => (self.was_checked, record.logged_epoch) = (true, self.epoch),
         }
         (record.unchecked, record.logged_epoch) = (unchecked, unchecked.and(record.logged_epoch));
     }

@@ -71,7 +71,7 @@ pub(crate) async fn add_vault(context: &Context, view: &mut View) {
             reach_store(&context.settings).await?;
         }
         let backups = Backups::open(&context.settings).await?;
-        anyhow::Ok((backups.state().await?, backups))
+        anyhow::Ok((backups.readable_state().await?, backups))
     };
     let (state, backups) = match within(limit, reading).await {
         Ok(read) => read,

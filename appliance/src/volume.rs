@@ -1,12 +1,14 @@
 //! The data directory: its lock, the record, and what the member's files hold.
 
-use crate::decide::UserFacts;
+use crate::backups::stored_users;
+use crate::decide::OwnUsers;
 use crate::settings::Settings;
 use crate::state::{Data, Disk, Peer, Record, VERSION};
 use anyhow::{Context, bail, ensure};
 use holdfast_agent::config::RUN_RECORD_FILE as RECORD_FILE;
 use holdfast_core::buckets::{AUTH_ROLES, AUTH_USERS, SmallBuckets};
 use holdfast_core::disk::free_bytes;
+use holdfast_core::meta::Meta;
 use holdfast_restore::recover::stopped::StoppedMember;
 use holdfast_restore::salvage::Report;
 use holdfast_restore::state::StateReader;
@@ -107,13 +109,14 @@ pub(crate) async fn examine(
     };
     if let Some(state) = vault.filter(|_| !is_partial) {
         let stored = state.small_buckets().await?;
-        let facts = UserFacts {
-            at_end: at_end.auth_revision(),
-            stored: stored.auth_revision(),
-            stored_revision: state.revision(),
+        let own = OwnUsers {
+            auth_revision: at_end.auth_revision(),
+            is_enabled: at_end.is_auth_enabled(),
             are_equal: have_same_users(applied, &stored) || have_same_users(at_end, &stored),
         };
-        facts.judge(&mut data, record.unchecked);
+        let users =
+            stored_users(&stored, Meta::read(&stored).map_or(0, |meta| meta.consistent_index));
+        users.judge(&own, record.unchecked, state.revision(), &mut data);
     }
     Ok(Disk::Holds(data))
 }

@@ -69,6 +69,19 @@ def old_volumes_that_compact_without_the_store() -> None:
         assert keys <= only.keys() and "apart" not in only.keys()
 
 
+def old_volume_and_a_damaged_commit() -> None:
+    cluster, (only,), keys = copied(1)
+    only.retries("backup")
+    set_back(only)
+    commit = max(cluster.vault.glob("c/*/commit/*"), key=lambda path: path.stat().st_mtime)
+    sound = commit.read_bytes()
+    commit.write_bytes(sound[:-20] + bytes(20))
+    only.start()
+    only.says("waits for the vault")
+    commit.write_bytes(sound)
+    cluster.heals(keys)
+
+
 def old_majority_beside_a_sound_member() -> None:
     cluster, (sound, *old), keys = copied(3)
     with cluster.writing:
@@ -173,4 +186,4 @@ def twin_of_an_idle_cluster() -> None:
 
 OLD_DATA = [old_volumes, old_volumes_and_a_late_store, old_volumes_that_compact_without_the_store,
             old_majority_beside_a_sound_member, former_sole_voter, abandoned_learner,
-            twin_of_an_idle_cluster, restart_beside_a_spool]
+            twin_of_an_idle_cluster, restart_beside_a_spool, old_volume_and_a_damaged_commit]

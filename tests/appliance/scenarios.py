@@ -77,7 +77,8 @@ def all_lost() -> None:
         first.says("waits for the vault")
     cluster.heals(keys)
     cluster.tells_hooks('"event":"restore"')
-    assert re.search(r"^Last recovery .* began a new cluster with revision",
+    # A seed that is killed before it writes its record begins again, from its own data.
+    assert re.search(r"^Last recovery .* began a new cluster with ",
                      first.command("status").stdout, re.MULTILINE)
     metrics = third.page(2381, "/holdfast/metrics")[1]
     assert re.search(r"^holdfast_member_recovery_timestamp_seconds [1-9]", metrics, re.MULTILINE)

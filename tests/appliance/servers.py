@@ -1,5 +1,6 @@
 """Changes of the server or the release under writes, and what the supervisor of etcd promises."""
 
+import itertools
 import os
 import signal
 from collections.abc import Callable
@@ -22,6 +23,11 @@ def switch_of_servers() -> None:
     Cluster.server = "bundled"
     cluster = Cluster(3)
     first = cluster.begin()[0]
+    # The two servers list these grants in different orders.
+    wait_for("the role", lambda: first.call("auth/role/add", name="app")
+             or first.call("auth/role/get", role="app"))
+    for key, end in itertools.product(b"dbjafhcieg", [b"", b"z"]):
+        first.call("auth/role/grant", name="app", perm={"key": bytes([key]), "range_end": end})
     roll(cluster, lambda member: setattr(member, "server", "3.6"))
     assert 'server_go_version="go' in first.page(2381, "/metrics")[1]
     assert first.page(2381, "/health?serializable=true")[0] == 200

@@ -113,6 +113,46 @@ def old_volume_and_a_wrong_password() -> None:
     only.says("another history")
 
 
-USERS = [old_users_and_a_late_store, old_users_that_change_without_the_store,
+def old_volume_without_authentication() -> None:
+    """Switching it on raises no auth revision."""
+    Path("password").write_text("root")
+    cluster = Cluster(1)
+    cluster.login = {"user": "root", "passwordFile": "password"}
+    (only,) = cluster.members
+    only.start()
+    add_user(only, "root")
+    assert only.call("auth/role/add", name="root")
+    assert only.call("auth/user/grant", user="root", role="root")
+    only.retries("backup")
+    copy(only)
+    only.start()
+    wait_for("authentication", lambda: only.call("auth/enable"))
+    only.retries("backup")
+    set_back(only)
+    with cluster.store_away():
+        only.start()
+        all_ready(only)
+        raise_raft_index(only)
+    wait_for("a refusal", lambda: "user name is empty" in only.page(
+        2379, "/v3/kv/range", '{"key": "eA=="}')[1])
+
+
+def last_snapshot_of_an_unchecked_start() -> None:
+    cluster = Cluster(1)
+    (only,), before = cluster.begin(), cluster.id()
+    add_user(only, "first")
+    stop(only, how=signal.SIGTERM)
+    with cluster.store_away():
+        only.start()
+        add_user(only, "later")
+    stop(only, how=signal.SIGTERM)
+    only.start()
+    wait_for("the check", lambda: only.is_ready() and '"unchecked":null' in only.state())
+    cluster.heals(set())
+    assert cluster.id() == before
+
+
+USERS = [old_volume_without_authentication, last_snapshot_of_an_unchecked_start,
+         old_users_and_a_late_store, old_users_that_change_without_the_store,
          sound_users_that_change_without_the_store, different_data_and_a_wrong_password,
          old_volume_and_a_wrong_password]

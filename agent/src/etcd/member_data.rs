@@ -2,9 +2,9 @@
 
 use super::continuity::{Continuity, HistoryEnd};
 use super::survey::{MESSAGE_LIMIT_BYTES, connect_to};
-use super::users;
+use super::users::{self, Users};
 use crate::config::EtcdConfig;
-use holdfast_api::client::Member;
+use holdfast_api::client::{ClientError, Member};
 use holdfast_vault::Vault;
 use holdfast_vault::log::Log;
 
@@ -26,7 +26,8 @@ async fn reach(config: &EtcdConfig, (id, urls): Address<'_>) -> Result<Member, S
     Err(reasons.into_iter().next().unwrap_or_default())
 }
 
-/// Whether two members list the same users, roles and grants. etcd shows no passwords.
+/// Whether two members agree on authentication, and on the names of users and roles. etcd shows no
+/// passwords, and its versions list the same grants differently.
 ///
 /// # Errors
 /// Why that is not known.
@@ -35,9 +36,16 @@ pub async fn have_same_users(
     [one, other]: [Address<'_>; 2],
 ) -> Result<bool, String> {
     let ask = async |address| {
-        users::digest(&reach(config, address).await?).await.map_err(|error| error.to_string())
+        let member = reach(config, address).await?;
+        // The revision on both sides of the names shows a change that was taken back meanwhile.
+        let asking = async {
+            let first = Users::ask(&member).await?;
+            Ok::<_, ClientError>((first, users::names(&member).await?, Users::ask(&member).await?))
+        };
+        asking.await.map_err(|error| error.to_string())
     };
-    Ok(ask(one).await? == ask(other).await?)
+    let [before, theirs, after] = [ask(one).await?, ask(other).await?, ask(one).await?];
+    if before == after { Ok(theirs == after) } else { Err("they are being changed".to_owned()) }
 }
 
 /// Whether a member has the last records of the vault.

@@ -43,11 +43,16 @@ impl Users {
     }
 }
 
-/// The names of the users and roles, and the grants of the first ones.
-pub(super) async fn digest(member: &Member) -> Result<Users, ClientError> {
+/// The names of the users, and those of the roles.
+pub(super) async fn names(member: &Member) -> Result<[Vec<Vec<u8>>; 2], ClientError> {
+    let users = member.check("UserList", member.auth().user_list(AuthUserListRequest {}).await)?;
+    let roles = member.check("RoleList", member.auth().role_list(AuthRoleListRequest {}).await)?;
+    Ok([users.users, roles.roles])
+}
+
+async fn digest(member: &Member) -> Result<Users, ClientError> {
     let (mut auth, mut hasher) = (member.auth(), DefaultHasher::new());
-    let users = member.check("UserList", auth.user_list(AuthUserListRequest {}).await)?.users;
-    let roles = member.check("RoleList", auth.role_list(AuthRoleListRequest {}).await)?.roles;
+    let [users, roles] = names(member).await?;
     if users.is_empty() && roles.is_empty() {
         return Ok(Users::Empty);
     }

@@ -1,7 +1,7 @@
 //! The answer to `holdfast member status`.
 
 use crate::context::Context;
-use crate::decide::{DIVERGED, View};
+use crate::decide::View;
 use crate::state::{Disk, MemberState, Server};
 use crate::status::Phase;
 use crate::volume;
@@ -47,7 +47,7 @@ impl Line {
             Disk::Empty => "none",
             Disk::Holds(data) if data.damage.is_some() => "damaged",
             Disk::Holds(_) if member.record.is_retired => "retired",
-            Disk::Holds(_) if member.activity.contains(DIVERGED) => "differs",
+            Disk::Holds(_) if member.record.has_diverged => "differs",
             Disk::Holds(_) => "sound",
         };
         // The activity is that of its last survey, but the quorum was asked just now.

@@ -147,23 +147,26 @@ pub(super) fn check_start(
     data: &Data,
     fellows: &[(&MemberState, Option<&Comparison>)],
 ) -> Option<Step> {
+    // A checked member may only have lagged, and now follow members with old data. So its check
+    // holds only for the processes that served then.
+    let has_checked_quorum = has_checked_quorum(view, data);
+    let is_still_checked = |checked: &MemberState| {
+        let mut all = fellows.iter().map(|(member, _)| *member).chain([&view.own]);
+        has_checked_quorum
+            || all.all(|member| {
+                member.record.unchecked.is_none()
+                    || checked.checked_with.contains(&member.process())
+            })
+    };
     let Some(own) = view.own.record.unchecked else {
-        // This member may only have lagged, and now follow members with old data.
-        let is_new = |member: &MemberState| {
-            member.record.unchecked.is_some() && !view.own.checked_with.contains(&member.process())
-        };
-        let is_unchecked =
-            fellows.iter().any(|(member, _)| is_new(member)) && !has_checked_quorum(view, data);
-        return is_unchecked.then_some(Step::Unchecked(view.own.last_checked));
+        return (!is_still_checked(&view.own)).then_some(Step::Unchecked(view.own.last_checked));
     };
     let checked = || Step::Checked(fellows.iter().map(|(member, _)| member.process()).collect());
     let equal = fellows.iter().filter(|(_, result)| *result == Some(&Comparison::Equal));
     let equal = Vec::from_iter(equal.map(|(member, _)| *member));
     let mut witnesses = equal.iter().filter(|member| member.record.unchecked.is_none()).peekable();
     let has_witness = witnesses.peek().is_some();
-    if has_witness && has_checked_quorum(view, data)
-        || witnesses.any(|member| member.checked_with.contains(&view.own.process()))
-    {
+    if witnesses.any(|member| is_still_checked(member)) {
         return Some(checked());
     }
     let better = equal.iter().filter_map(|member| member.record.unchecked).fold(own, Start::max);
@@ -191,13 +194,13 @@ pub(super) fn check_start(
 /// The `equal` members have what they had at their best `start`, and what one of them that ran on
 /// has given to the vault since.
 fn is_proven(unproven: Unproven, start: Start, equal: &[&MemberState]) -> bool {
-    let Unproven { revision, auth_revision, epoch, source } = unproven;
+    let Unproven { revision, epoch, users, is_auth_enabled } = unproven;
     let has_logged = |member: &&MemberState| epoch.is_some() && member.record.logged_epoch == epoch;
     let is_source = |member: &&MemberState| {
-        member.was_checked && member.data().is_some_and(|data| data.member_id == source)
+        member.was_checked && member.data().is_some_and(|data| data.member_id == users.source)
     };
     (start.revision >= revision || equal.iter().any(has_logged))
-        && (start.had_users(auth_revision) || equal.iter().any(is_source))
+        && (users.were_in(start, is_auth_enabled) || equal.iter().any(is_source))
 }
 
 /// Whether another member has read the vault, and found more than this one has started with.

@@ -5,9 +5,6 @@
 use super::{Step, View, floor};
 use crate::state::{Comparison, Data, MemberState, Start};
 
-/// How the question of a member with other data begins.
-pub(crate) const DIVERGED: &str = "its data differs";
-
 /// Either of the two may have compared them. A failure counts only for the member that had it.
 fn comparison<'a>(one: &'a MemberState, other: &'a MemberState) -> Option<&'a Comparison> {
     let own = one.compared.get(&other.process());
@@ -57,8 +54,8 @@ pub(super) fn decide(view: &View, data: &Data) -> Step {
         || differing.iter().any(|member| member.is_ready);
     if is_outvoted || !has_majority && is_opposed && !differing.is_empty() {
         let names = Vec::from_iter(differing.iter().map(|member| member.name.as_str())).join(", ");
-        return Step::Ask(format!(
-            "{DIVERGED} from that of {}. Run `holdfast member join` on the member that is \
+        return Step::Diverged(format!(
+            "its data differs from that of {}. Run `holdfast member join` on the member that is \
              wrong, which moves its data aside",
             if names.is_empty() { "most members" } else { &names }
         ));

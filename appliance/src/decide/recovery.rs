@@ -42,7 +42,9 @@ fn seeding(view: &View) -> Checked<Seeding> {
     check_all_answer(view, order.map_or(&[], |(_, order)| &order.lost))?;
     let vault = match &view.vault {
         None => return Err(Step::ReadVault.into()),
-        Some(Err(reason)) => return wait(format!("the vault: {reason}")),
+        Some(Err(reason) | Ok(VaultState { unwritable: Some(reason), .. })) => {
+            return wait(format!("the vault: {reason}"));
+        }
         Some(Ok(vault)) => vault,
     };
     if chosen.is_none() {
@@ -219,6 +221,12 @@ fn choose<'a>(view: &'a View, vault: &VaultState) -> Checked<(&'a MemberState, S
             data.revision,
             vault.revision,
             if data.is_hidden { ", or cannot show that it continues the vault" } else { "" }
+        ));
+    }
+    if let Some((member, _)) = survivor.filter(|(member, _)| member.record.has_diverged) {
+        return ask(format!(
+            "{} has the newest data, but of another history than the other members had. {CHOICES}",
+            member.name
         ));
     }
     if let Some(choice) = &choice

@@ -126,7 +126,7 @@ fn answer(world: &mut World) {
                 // A command waits for the end of a step.
                 if matches!(
                     world.nodes[index].progress,
-                    Progress::Decided(Step::Ask(_) | Step::Wait(_))
+                    Progress::Decided(Step::Ask(_) | Step::Diverged(_) | Step::Wait(_))
                 ) {
                     world.nodes[index].progress = Progress::Idle;
                 }

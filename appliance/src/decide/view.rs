@@ -1,5 +1,6 @@
 //! All that a member's decision depends on.
 
+use super::StoredUsers;
 use crate::state::{Data, MemberState, Order, Position, Roster, Server};
 use holdfast_policies::choice::Candidate;
 use std::collections::BTreeMap;
@@ -44,12 +45,11 @@ pub(crate) enum History {
 pub(crate) struct Unproven {
     /// The vault's last revision if the server has compacted it, or refuses the login; or else 0.
     pub(crate) revision: i64,
-    /// That of the vault's users, of which etcd keeps no history.
-    pub(crate) auth_revision: u64,
     /// The epoch of the log that has the vault's last revision.
     pub(crate) epoch: Option<u64>,
-    /// The member that gave the snapshot with the users.
-    pub(crate) source: u64,
+    pub(crate) users: StoredUsers,
+    /// Whether the server is known to authenticate.
+    pub(crate) is_auth_enabled: bool,
 }
 
 /// What the vault holds.
@@ -67,6 +67,8 @@ pub(crate) struct VaultState {
     pub(crate) raft_index: u64,
     /// Why that state cannot be found.
     pub(crate) damage: Option<String>,
+    /// Why no claim can be committed, or why its newest commits are lost. It still gives a floor.
+    pub(crate) unwritable: Option<String>,
     /// Why a person must agree before a cluster begins without a survivor.
     pub(crate) doubt: Option<String>,
     /// What the stores offer, if they were asked.

@@ -80,6 +80,12 @@ pub struct Alarm {
 }
 
 impl SmallBuckets {
+    /// Whether authentication is on.
+    #[doc(hidden)]
+    pub fn is_auth_enabled(&self) -> bool {
+        self.get(AUTH, b"authEnabled") == Some(&[1])
+    }
+
     /// The number that each change of users or roles raises. It begins at 1.
     #[doc(hidden)]
     pub fn auth_revision(&self) -> u64 {

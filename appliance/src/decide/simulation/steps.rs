@@ -5,7 +5,8 @@ use super::raft::{Change, Log, auth_revision, users, values};
 use super::world::{Flaw, IS_TRACED, SITE, World};
 use crate::decide::tests::member;
 use crate::decide::{
-    History, Joining, Seeding, Silence, Step, Unproven, UserFacts, VaultState, View, decide,
+    History, Joining, OwnUsers, Seeding, Silence, Step, StoredUsers, Unproven, VaultState, View,
+    decide,
 };
 use crate::state::{
     Comparison, Data, Disk, MemberState, Peer, Promise, Record, Server, Source, Start,
@@ -125,10 +126,12 @@ impl World {
         let lacks_witness = |unproven: Unproven| {
             let start = view.own.record.unchecked.unwrap_or_default();
             let is_source =
-                |member: &MemberState| (unproven.source, member.process_id) == self.source;
+                |member: &MemberState| (unproven.users.source, member.process_id) == self.source;
             start.revision < unproven.revision
-                && view.serving().all(|(member, _)| member.epoch != unproven.epoch)
-                || !start.had_users(unproven.auth_revision)
+                && view
+                    .serving()
+                    .all(|(member, _)| member.epoch.is_none() || member.epoch != unproven.epoch)
+                || !unproven.users.were_in(start, false)
                     && !view.serving().any(|(member, _)| is_source(member))
         };
         match view.history {
@@ -171,7 +174,7 @@ impl World {
             }
             return Ok(Progress::Surveying(view));
         }
-        node.is_asking = matches!(step, Step::Ask(_));
+        node.is_asking = matches!(step, Step::Ask(_) | Step::Diverged(_));
         if !node.confirmation.allows(&view, &step) {
             return Ok(Progress::Idle);
         }
@@ -195,7 +198,9 @@ impl World {
         match step {
             Step::Wait(text) => state.activity = text,
             Step::Ask(text) => (state.activity, state.has_majority) = (text, false),
+            Step::Diverged(_) => (state.record.has_diverged, state.has_majority) = (true, false),
             Step::Serve(checked) => {
+                state.record.has_diverged = false;
                 state.has_majority = true;
                 state.last_checked = checked.unwrap_or(state.last_checked);
                 if state.record.unchecked.is_none() {
@@ -260,14 +265,23 @@ impl World {
         }
     }
 
+    fn users_in_vault(&self) -> StoredUsers {
+        StoredUsers {
+            auth_revision: Some(auth_revision(&self.stored_users)),
+            is_enabled: false,
+            raft_index: self.vault.raft_index,
+            source: self.source.0,
+        }
+    }
+
     fn compare_with_vault(&mut self, index: usize) {
         let (own, stored) = (self.keys(index), values(&self.stored, false));
         let log = &self.nodes[index].log;
         let [applied, at_end] = [log.committed(), &log.entries].map(users);
-        let facts = UserFacts {
-            at_end: auth_revision(&at_end),
-            stored: auth_revision(&self.stored_users),
-            stored_revision: self.vault.revision,
+        let stored_users = self.users_in_vault();
+        let own_users = OwnUsers {
+            auth_revision: auth_revision(&at_end),
+            is_enabled: false,
             are_equal: [applied, at_end].contains(&self.stored_users),
         };
         let (state, vault) = (&mut self.nodes[index].state, &self.vault);
@@ -276,7 +290,7 @@ impl World {
             && !data.is_partial
         {
             data.differs = !own.starts_with(&stored) && !stored.starts_with(&own);
-            facts.judge(data, state.record.unchecked);
+            stored_users.judge(&own_users, state.record.unchecked, vault.revision, data);
         }
         state.compared_with = Some((vault.lineage.clone(), vault.revision));
         if state.data().is_some_and(|data| data.is_hidden) {
@@ -292,21 +306,15 @@ impl World {
         let (own, keys, vault) = (self.answer(index), self.keys(index), &self.vault);
         let Some(data) = own.data().filter(|_| own.server == Server::Serving) else { return };
         let sees_users = self.flaw != Some(Flaw::NoUsers);
-        let auth_revision = if sees_users { auth_revision(&self.stored_users) } else { 0 };
-        let continues = |revision| {
-            History::Continues(Unproven {
-                revision,
-                auth_revision,
-                epoch: self.epochs.0,
-                source: self.source.0,
-            })
-        };
+        let users = if sees_users { self.users_in_vault() } else { StoredUsers::default() };
+        let unproven = Unproven { users, epoch: self.epochs.0, ..Unproven::default() };
+        let continues = |revision| History::Continues(Unproven { revision, ..unproven });
         let history = match () {
             () if self.flaw == Some(Flaw::NoLateCheck) => History::Continues(Unproven::default()),
             () if vault.replaced_ids.contains(&data.cluster_id) => History::Replaced,
             () if vault.cluster_id != data.cluster_id => History::Continues(Unproven::default()),
             () if !data.applied().reaches(vault.position()) => History::Differs,
-            () if data.auth_revision < Some(auth_revision) => History::Differs,
+            () if data.auth_revision < users.auth_revision => History::Differs,
             () if self.compacts && data.revision > vault.revision => continues(vault.revision),
             () if keys.starts_with(&values(&self.stored, false)) => continues(0),
             () => History::Differs,
