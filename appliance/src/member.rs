@@ -253,9 +253,15 @@ impl Member {
         if !self.confirmation.allows(&view, &step) {
             return Ok(ControlFlow::Continue(()));
         }
-        match &step {
+        self.take(&view, &step).await
+    }
+
+    async fn take(&mut self, view: &View, step: &Step) -> anyhow::Result<ControlFlow<End>> {
+        let context = self.context.clone();
+        let status = &context.status;
+        match step {
             Step::ReadVault => {}
-            Step::Serve(checked) => self.serve(&view, *checked).await?,
+            Step::Serve(checked) => self.serve(view, *checked).await?,
             Step::Wait(what) => status.announce(Phase::Waiting, format!("waits for {what}")),
             Step::Ask(question) | Step::Diverged(question) => {
                 let has_diverged = matches!(step, Step::Diverged(_));
@@ -274,7 +280,7 @@ impl Member {
                 self.note(|state| state.set_unchecked(None));
                 context.history.set(None);
             }
-            Step::CompareWith(name) => self.compare_with(&view, name).await,
+            Step::CompareWith(name) => self.compare_with(view, name).await,
             Step::Stop => {
                 let goes_back = view.order().is_some_and(|(_, order)| order.source.is_moment());
                 return Ok(ControlFlow::Break(End::Stop(goes_back)));
@@ -285,11 +291,11 @@ impl Member {
             }
             Step::Remove(id) => {
                 status.announce(Phase::Joining, format!("removes the unused entry {id:x}"));
-                join::remove(&context, &view, *id).await?;
+                join::remove(&context, view, *id).await?;
             }
             Step::Join(joining) => {
                 status.announce(Phase::Joining, "joins as a learner");
-                let learner = join::add(&context, &view, joining).await?;
+                let learner = join::add(&context, view, joining).await?;
                 let (cluster_id, member_id) = (joining.cluster_id, learner.id);
                 self.start(Data { cluster_id, member_id, ..Data::default() }, Some(learner)).await;
             }
@@ -300,7 +306,7 @@ impl Member {
                 status.announce(Phase::Recovering, "agrees to a new cluster");
             }
             Step::Compare => {
-                self.compare(&view).await.or_else(|error| self.skip_comparison(&view, error))?;
+                self.compare(view).await.or_else(|error| self.skip_comparison(view, error))?;
             }
             Step::Seed(seeding) => {
                 // A failure may have changed the files, or may come from a change in them.

@@ -73,7 +73,7 @@ def old_volume_and_a_damaged_commit() -> None:
     cluster, (only,), keys = copied(1)
     only.retries("backup")
     set_back(only)
-    commit = max(cluster.vault.glob("c/*/commit/*"), key=lambda path: path.stat().st_mtime)
+    commit = max(cluster.vault.glob("c/*/commit/*/*"), key=lambda path: path.stat().st_mtime)
     sound = commit.read_bytes()
     commit.write_bytes(sound[:-20] + bytes(20))
     only.start()

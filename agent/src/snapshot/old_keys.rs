@@ -8,6 +8,8 @@
 mod comparison;
 mod restart;
 
+pub(super) use restart::Processes;
+
 use super::take::{Content, blocking};
 use super::{MemberSnapshot, Round, RoundError};
 use crate::etcd::member::Choice;
@@ -20,7 +22,7 @@ use holdfast_vault::log::{LogTail, Obstacle, Until};
 use holdfast_vault::ownership::replace_file;
 use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::snapshot::{ReadOptions, SnapshotError, SourceItem};
-use restart::{Processes, Restart};
+use restart::Restart;
 
 /// In the state directory: the processes of etcd at the last snapshot. Its loss costs only a
 /// comparison.

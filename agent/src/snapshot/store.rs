@@ -3,7 +3,7 @@
 
 use super::admission::mark;
 use super::findings::{MOST_FINDINGS, committed_entry, lost_objects, raise_alarms};
-use super::old_keys::compacted_end;
+use super::old_keys::{Processes, compacted_end};
 use super::recognition::Recognition;
 use super::take::Content;
 use super::{MemberSnapshot, Round, RoundError, RoundReport, Stored};
@@ -103,7 +103,6 @@ impl Round<'_> {
         Ok(Stored { report, first, stop: taken.stop.clone() })
     }
 
-    /// A new lineage begins only if a quorum confirms the cluster's history.
     async fn write(
         &self,
         vault: &mut Vault,
@@ -111,15 +110,31 @@ impl Round<'_> {
         options: &SnapshotOptions,
         alarms: &mut Vec<Alarm>,
     ) -> Result<Outcome, RoundError> {
-        let (before, end) = (vault.head().lineage.clone(), compacted_end(vault, taken).await?);
-        let (mut differs, processes) = (None, self.processes(taken).await?);
+        let processes = self.processes(taken).await?;
         if self.hides_unchecked_start(vault).await {
             return Ok(Outcome::Late { reason: UNCHECKED.to_owned() });
         }
+        let outcome = self.continue_or_fork(vault, (taken, &processes), options, alarms).await?;
+        if !matches!(outcome, Outcome::Late { .. }) {
+            self.note_processes(&processes);
+        }
+        Ok(outcome)
+    }
+
+    /// A new lineage begins only if a quorum confirms the cluster's history.
+    async fn continue_or_fork(
+        &self,
+        vault: &mut Vault,
+        (taken, processes): (&MemberSnapshot, &Processes),
+        options: &SnapshotOptions,
+        alarms: &mut Vec<Alarm>,
+    ) -> Result<Outcome, RoundError> {
+        let (before, end) = (vault.head().lineage.clone(), compacted_end(vault, taken).await?);
+        let mut differs = None;
         if let Some(end) = end {
             self.check_hidden_loss(vault, taken).await?;
             if options.left_log.is_none() {
-                differs = self.compare_old_keys(vault, taken, (&processes, end), alarms).await?;
+                differs = self.compare_old_keys(vault, taken, (processes, end), alarms).await?;
             }
         }
         let doubts = self.check_doubts(vault, taken, end, alarms).await?;
@@ -138,11 +153,7 @@ impl Round<'_> {
             }
             Outcome::Diverged { fork, reason } => (fork, reason),
             Outcome::Unrelated { reason } => (0, reason),
-            outcome @ Outcome::Late { .. } => return Ok(outcome),
-            outcome => {
-                self.note_processes(&processes);
-                return Ok(outcome);
-            }
+            outcome => return Ok(outcome),
         };
         self.check_majority(vault, taken).await?;
         if !self.takes_over {
@@ -181,9 +192,7 @@ impl Round<'_> {
         alarms.push(Alarm::new(AlarmId::NewLineage, text));
         let options =
             SnapshotOptions { new_lineage: Some(reason), is_confirmed, ..options.clone() };
-        let outcome = vault.snapshot(taken.content.source(), &options).await?;
-        self.note_processes(&processes);
-        Ok(outcome)
+        Ok(vault.snapshot(taken.content.source(), &options).await?)
     }
 
     /// Asks the other members about the contested records.

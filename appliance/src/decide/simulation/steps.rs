@@ -21,7 +21,7 @@ pub(super) enum Progress {
     Surveying(Box<View>),
     Decided(Step),
     /// It replaces its files, then writes its record, and then starts the learner if it has one.
-    Replacing(Disk, Log, Record, Option<Data>),
+    Replacing(Disk, Box<Log>, Record, Option<Data>),
     Recording(Record, Option<Data>),
     Learning(Data),
 }
@@ -51,7 +51,7 @@ impl World {
             Progress::Surveying(view) => self.survey(index, view)?,
             Progress::Decided(step) => self.take(index, step)?,
             Progress::Replacing(disk, log, record, learner) => {
-                (node.state.disk, node.log, node.state.compared_with) = (disk, log, None);
+                (node.state.disk, node.log, node.state.compared_with) = (disk, *log, None);
                 Progress::Recording(record, learner)
             }
             Progress::Recording(record, learner) => {
@@ -277,6 +277,8 @@ impl World {
     fn compare_with_vault(&mut self, index: usize) {
         let (own, stored) = (self.keys(index), values(&self.stored, false));
         let log = &self.nodes[index].log;
+        let differs = |own: &[u64]| !own.starts_with(&stored) && !stored.starts_with(own);
+        let has_other_end = differs(&values(&log.entries, false));
         let [applied, at_end] = [log.committed(), &log.entries].map(users);
         let stored_users = self.users_in_vault();
         let own_users = OwnUsers {
@@ -289,7 +291,11 @@ impl World {
             && data.cluster_id == vault.cluster_id
             && !data.is_partial
         {
-            data.differs = !own.starts_with(&stored) && !stored.starts_with(&own);
+            data.differs = differs(&own);
+            // As in `StoppedMember`, unconfirmed entries give way to the vault's records.
+            if has_other_end {
+                (data.unconfirmed, data.bound) = (None, (data.revision, 0));
+            }
             stored_users.judge(&own_users, state.record.unchecked, vault.revision, data);
         }
         state.compared_with = Some((vault.lineage.clone(), vault.revision));
@@ -347,7 +353,7 @@ impl World {
         if !is_added {
             return Progress::Idle;
         }
-        Progress::Replacing(Disk::Empty, Log::default(), record, Some(data))
+        Progress::Replacing(Disk::Empty, Box::default(), record, Some(data))
     }
 
     /// The end of a join, which fails without a quorum.
@@ -476,6 +482,6 @@ impl World {
             ..VaultState::default()
         };
         let record = own.entered(cluster_id, &seeding.replaced_ids);
-        Ok(Progress::Replacing(Disk::Holds(data), log, record, None))
+        Ok(Progress::Replacing(Disk::Holds(data), log.into(), record, None))
     }
 }
