@@ -151,7 +151,8 @@ def import_image(name: str) -> str:
 
 
 def runs_upstream(release: Release) -> list[bool]:
-    pages = (run(f"curl -fsS {pod['status']['podIP']}:2381/metrics") for pod in release.pods().values())
+    addresses = [pod["status"]["podIP"] for pod in release.pods().values()]
+    pages = [run(f"curl -fsS {address}:2381/metrics") for address in addresses]
     return ['server_go_version="go' in page for page in pages]
 
 

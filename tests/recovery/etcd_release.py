@@ -9,7 +9,7 @@ import shutil
 import time
 from collections.abc import Iterator
 
-from machines import FOLDER, HELM, each, eventually, expect, expect_in, on, rig
+from machines import FOLDER, HELM, address, each, eventually, expect, expect_in, on, rig
 
 ETC = pathlib.Path(__file__).parents[2] / "etc"
 SHARED = FOLDER / "shared"
@@ -116,8 +116,12 @@ class Release:
 
     def upgrade(self, flags: str, voters: int = 3) -> None:
         run(self.upgrade_line(flags))
-        is_guarded = "rollout.guarded=true" in flags
-        owner = f"deployment {self.name}-rollout" if is_guarded else f"statefulset {self.name}"
+        owner = f"statefulset {self.name}"
+        if "rollout.guarded=true" in flags:
+            owner = f"deployment {self.name}-rollout"
+            # Without kube-proxy, no pod reaches the Service of the API server.
+            api = f"KUBERNETES_SERVICE_HOST={address('cp1')} KUBERNETES_SERVICE_PORT=6443"
+            run(f"kubectl set env {owner} {api}")
         run(f"kubectl rollout status {owner} --timeout {PATIENCE}s")
         self.await_voters(voters)
 

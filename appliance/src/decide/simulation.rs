@@ -1,7 +1,8 @@
 //! Runs the decision in a seeded model of members, raft and the vault. Anything can happen between
 //! two answers of a survey, and between two writes of a step.
 //!
-//! `SCHEDULES` sets the number of schedules, and `PROPTEST_RNG_SEED` the first seed.
+//! `SCHEDULES` sets the number of schedules, and `PROPTEST_RNG_SEED` the first seed. With
+//! `SCHEDULES=1`, each step is printed.
 
 mod raft;
 mod steps;
@@ -259,6 +260,15 @@ fn one_cluster_serves_no_stored_write_is_lost_and_it_heals() {
         "found old data late",
     ] {
         assert!(totals.contains_key(event), "no schedule has {event}");
+    }
+}
+
+/// Users that differ at one auth revision, a witness whose check is outdated, a survivor that has
+/// diverged, and unconfirmed entries of another history. A short run rarely draws these.
+#[test]
+fn rare_schedules_pass() {
+    for seed in [2672, 24611, 27164, 55696] {
+        assert_eq!(simulate(seed, None).err(), None, "seed {seed}");
     }
 }
 
