@@ -62,8 +62,13 @@ async fn compare(
     if vault.replaced_ids.contains(&data.cluster_id) {
         return Ok(Some(History::Replaced));
     }
+    // Without its newest commits, a vault can refute a start, but cannot confirm it.
+    let continues = |unproven| match &vault.unwritable {
+        Some(reason) => Err(anyhow!("{reason}")),
+        None => Ok(Some(History::Continues(unproven))),
+    };
     if vault.cluster_id != data.cluster_id {
-        return Ok(Some(History::Continues(Unproven::default())));
+        return continues(Unproven::default());
     }
     if !data.applied().reaches(vault.position())
         || data.auth_revision.is_some_and(|own| Some(own) < users.auth_revision)
@@ -94,10 +99,10 @@ async fn compare(
     };
     let mut epochs = backups.vault.head().log_epochs().iter();
     let epoch = epochs.rfind(|epoch| epoch.after_revision < vault.revision);
-    Ok(Some(History::Continues(Unproven {
+    continues(Unproven {
         revision: if is_compared { 0 } else { vault.revision },
         users,
         is_auth_enabled,
         epoch: epoch.map(|epoch| epoch.epoch),
-    })))
+    })
 }

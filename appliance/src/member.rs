@@ -176,8 +176,12 @@ async fn store_last_writes(context: &Context) -> anyhow::Result<()> {
     if is_behind(&backups) {
         // After a compaction, or if only users differ, the vault would take old data.
         if let Some(start) = view.own.record.unchecked {
+            // Other voters could not show later that they have users from after their start.
+            let has_same_users = data.auth_revision <= Some(start.auth_revision.max(1));
             ensure!(
-                start.revision >= stored.revision && backups.users().await?.were_in(start, false),
+                (has_same_users || data.is_sole_voter())
+                    && start.revision >= stored.revision
+                    && backups.users().await?.were_in(start, false),
                 "it is not known whether its data continues the vault's"
             );
             // Otherwise the next check would compare that start with this snapshot.

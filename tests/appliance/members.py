@@ -132,6 +132,10 @@ class Member:
     def is_ready(self) -> bool:
         return self.page(2381, "/readyz")[0] == 200
 
+    def is_checked(self) -> bool:
+        """Whether it has compared its start with the vault."""
+        return self.is_ready() and '"unchecked":null' in self.state()
+
     def command(self, *words: object) -> subprocess.CompletedProcess[str]:
         return holdfast(*words, "--config", self.config)
 

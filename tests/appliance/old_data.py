@@ -82,6 +82,28 @@ def old_volume_and_a_damaged_commit() -> None:
     cluster.heals(keys)
 
 
+def damaged_commits_that_hide_a_write() -> None:
+    cluster = Cluster(1)
+    (only,) = cluster.members
+    only.start()
+    wait_for("the check", only.is_checked)
+    copy(only)
+    earlier = set(cluster.vault.glob("c/*/commit/*/*"))
+    only.start()
+    wait_for("a write", lambda: only.call("kv/put", key=b"stored"))
+    only.retries("backup")
+    set_back(only)
+    later = {path: path.read_bytes() for path in set(cluster.vault.glob("c/*/commit/*/*")) - earlier}
+    for path, content in later.items():
+        path.write_bytes(content[:-20] + bytes(20))
+    only.start()
+    wait_for("the gap", lambda: "the chain has a gap" in only.log.read_text())
+    assert not only.is_checked()
+    for path, content in later.items():
+        path.write_bytes(content)
+    wait_for("the key", lambda: "stored" in only.keys())
+
+
 def old_majority_beside_a_sound_member() -> None:
     cluster, (sound, *old), keys = copied(3)
     with cluster.writing:
@@ -132,7 +154,7 @@ def restart_beside_a_spool() -> None:
     writer.retries("get", cluster.writes[began - 1][0])
     for pid in pids:
         os.kill(pid, signal.SIGCONT)
-    wait_for("the checks", lambda: all('"unchecked":null' in one.state() for one in members))
+    wait_for("the checks", lambda: all(one.is_checked() for one in members))
     cluster.heals(set())
     assert cluster.id() == before
 
@@ -186,4 +208,5 @@ def twin_of_an_idle_cluster() -> None:
 
 OLD_DATA = [old_volumes, old_volumes_and_a_late_store, old_volumes_that_compact_without_the_store,
             old_majority_beside_a_sound_member, former_sole_voter, abandoned_learner,
-            twin_of_an_idle_cluster, restart_beside_a_spool, old_volume_and_a_damaged_commit]
+            twin_of_an_idle_cluster, restart_beside_a_spool, old_volume_and_a_damaged_commit,
+            damaged_commits_that_hide_a_write]

@@ -355,7 +355,7 @@ def same_revision() -> None:
 
     def returns_with(user: str) -> None:
         start(first, second, third)
-        wait_for("all", lambda: all(member.is_ready() for member in cluster.members))
+        wait_for("all", lambda: all(member.is_checked() for member in cluster.members))
         wait_for(user, lambda: second.call("auth/user/get", name=user))
 
     def add(user: str) -> None:

@@ -65,7 +65,7 @@ def sound_users_that_change_without_the_store() -> None:
     with cluster.store_away():
         start(*members)
         add_user(members[0], "later")
-    wait_for("the checks", lambda: all('"unchecked":null' in one.state() for one in members))
+    wait_for("the checks", lambda: all(one.is_checked() for one in members))
     cluster.heals(set())
     assert cluster.id() == before
 
@@ -147,7 +147,23 @@ def last_snapshot_of_an_unchecked_start() -> None:
         add_user(only, "later")
     stop(only, how=signal.SIGTERM)
     only.start()
-    wait_for("the check", lambda: only.is_ready() and '"unchecked":null' in only.state())
+    wait_for("the check", only.is_checked)
+    cluster.heals(set())
+    assert cluster.id() == before
+
+
+def last_member_to_stop_stays_away() -> None:
+    cluster = Cluster(3)
+    (last, *others), before = cluster.begin(), cluster.id()
+    stop(last, *others)
+    with cluster.store_away():
+        start(last, *others)
+        add_user(last, "later")
+        cluster.heals(set())
+        stop(*others)
+    stop(last, how=signal.SIGTERM)
+    start(*others)
+    wait_for("the checks", lambda: all(one.is_checked() for one in others))
     cluster.heals(set())
     assert cluster.id() == before
 
@@ -155,4 +171,4 @@ def last_snapshot_of_an_unchecked_start() -> None:
 USERS = [old_volume_without_authentication, last_snapshot_of_an_unchecked_start,
          old_users_and_a_late_store, old_users_that_change_without_the_store,
          sound_users_that_change_without_the_store, different_data_and_a_wrong_password,
-         old_volume_and_a_wrong_password]
+         old_volume_and_a_wrong_password, last_member_to_stop_stays_away]

@@ -18,7 +18,8 @@ use holdfast_vault::snapshot::{Outcome, SnapshotError, SnapshotOptions, Summary}
 
 const NO_QUORUM: &str = "the member had no quorum during the last backup, so the cluster may have \
                          newer data; list all members as endpoints, and back up again";
-const UNCHECKED: &str = "the member has yet to compare its start with the vault";
+const UNCHECKED: &str = "the member has yet to compare its start with the vault. If the vault \
+     has lost its newest commit, mend it, or run `holdfast backup --take-over`";
 
 type Verdicts = Vec<((i64, i64), Verdict)>;
 
