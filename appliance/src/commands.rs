@@ -12,7 +12,9 @@ use crate::decide::{Step, View, decide};
 use crate::state::{Data, Disk, Order, Promise, Record, Server, Source};
 use crate::{join, seed, sidecar, survey, volume};
 use anyhow::{Context as _, anyhow, bail, ensure};
-use holdfast_agent::daemon::socket::{self, Answer, AskError, Listener, PendingRequest};
+use holdfast_agent::daemon::socket::{
+    self, Answer, AskError, Listener, MEMBER_SOCKET, PendingRequest,
+};
 use holdfast_agent::report::state::Lock;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -22,7 +24,6 @@ use std::rc::Rc;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 
-const SOCKET: &str = "member.sock";
 const OLD_PASSWORD: &str = "\nWarning: passwords go back too. The others can join, and backups \
      work, only if etcd.passwordFile has the password of that time.";
 
@@ -54,11 +55,14 @@ pub enum Request {
 /// # Errors
 /// No member runs there, or it has refused.
 pub async fn ask<T: DeserializeOwned>(directory: &Path, request: &Request) -> anyhow::Result<T> {
-    match socket::ask_at(directory, SOCKET, request).await {
+    match socket::ask_at(directory, MEMBER_SOCKET, request).await {
         Ok(Answer::Member(answer)) => Ok(serde_json::from_value(answer)?),
         Ok(Answer::Refused(reason)) => bail!(reason),
         Err(AskError::NoAgent(error)) => {
-            bail!("no `holdfast run` answers at {}: {error}", directory.join(SOCKET).display())
+            bail!(
+                "no `holdfast run` answers at {}: {error}",
+                directory.join(MEMBER_SOCKET).display()
+            )
         }
         _ => bail!("the member has restarted before it answered; see `holdfast member status`"),
     }
@@ -67,7 +71,7 @@ pub async fn ask<T: DeserializeOwned>(directory: &Path, request: &Request) -> an
 /// Answers commands until the process ends.
 pub(crate) fn listen(context: &Rc<Context>) {
     let (requests, mut pending) = mpsc::channel::<PendingRequest<Request>>(1);
-    match Listener::bind_as(&context.settings.agent.state_directory, SOCKET) {
+    match Listener::bind_as(&context.settings.agent.state_directory, MEMBER_SOCKET) {
         Ok(listener) => drop(tokio::spawn(socket::serve(listener, requests))),
         Err(error) => tracing::warn!(%error, "`holdfast member` will not work here."),
     }

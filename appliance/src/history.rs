@@ -8,7 +8,7 @@ use crate::state::Server;
 use crate::status::Current;
 use anyhow::anyhow;
 use holdfast_agent::etcd::continuity::Continuity;
-use holdfast_agent::etcd::member_data::continuity;
+use holdfast_agent::etcd::member_data::VaultEnd;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -17,7 +17,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 
 /// Never ends.
 pub(crate) async fn check(context: &Context) {
-    let mut failing_since = None;
+    let (mut failing_since, mut last_failure) = (None, String::new());
     loop {
         let is_due = |current: &Current| {
             current.state.record.unchecked.is_some() && context.history.get().is_none()
@@ -31,20 +31,20 @@ pub(crate) async fn check(context: &Context) {
                 context.history.set(history);
                 context.wake.notify_one();
             }
-            // The agent reports a store that is away.
             Err(error) => {
-                tracing::debug!(
-                    error = describe(&error),
-                    "Cannot compare the start with the vault."
-                );
+                let error = describe(&error);
+                if error != last_failure {
+                    tracing::warn!(error, "Cannot compare the start with the vault yet.");
+                }
+                last_failure = error;
                 sleep(context.settings.agent.timings.chain_poll / 3).await;
             }
         }
     }
 }
 
-/// `None`: the server has no quorum. `failing_since`: since when its records could not be compared,
-/// although the vault has opened.
+/// `None`: the server has no quorum. `failing_since`: since when it has refused to show its
+/// records.
 async fn compare(
     context: &Context,
     failing_since: &mut Option<Instant>,
@@ -62,28 +62,28 @@ async fn compare(
     if vault.replaced_ids.contains(&data.cluster_id) {
         return Ok(Some(History::Replaced));
     }
-    // Without its newest commits, a vault can refute a start, but cannot confirm it.
-    let continues = |unproven| match &vault.unwritable {
-        Some(reason) => Err(anyhow!("{reason}")),
+    // Without its newest commits or log objects, a vault can refute a start, but cannot confirm it.
+    let continues = |unproven, loss: Option<String>| match vault.unwritable.clone().or(loss) {
+        Some(reason) => Err(anyhow!(reason)),
         None => Ok(Some(History::Continues(unproven))),
     };
     if vault.cluster_id != data.cluster_id {
-        return continues(Unproven::default());
+        return continues(Unproven::default(), None);
     }
     if !data.applied().reaches(vault.position())
         || data.auth_revision.is_some_and(|own| Some(own) < users.auth_revision)
     {
         return Ok(Some(History::Differs));
     }
-    let config = &context.settings.agent;
+    let (config, end) = (&context.settings.agent, VaultEnd::read(&backups.vault).await?);
     let address = (data.member_id, &own.client_urls[..]);
-    let is_compared = match continuity(&config.etcd, address, &backups.vault).await {
+    let is_compared = match end.continuity(&config.etcd, address).await {
         Ok(Continuity::Differs(reason)) => {
             tracing::error!(reason, "The data does not continue the vault's.");
             return Ok(Some(History::Differs));
         }
-        Ok(Continuity::Continues { compact_revision, .. }) => compact_revision <= vault.revision,
-        // Neither a damaged log nor a wrong login keeps a start unchecked.
+        Ok(Continuity::Continues { compact_revision, .. }) => compact_revision <= end.revision,
+        // A wrong login does not keep a start unchecked.
         Err(reason) => {
             let since = since.unwrap_or_else(Instant::now);
             if since.elapsed() < config.timings.outage_after {
@@ -98,11 +98,7 @@ async fn compare(
         None => false,
     };
     let mut epochs = backups.vault.head().log_epochs().iter();
-    let epoch = epochs.rfind(|epoch| epoch.after_revision < vault.revision);
-    continues(Unproven {
-        revision: if is_compared { 0 } else { vault.revision },
-        users,
-        is_auth_enabled,
-        epoch: epoch.map(|epoch| epoch.epoch),
-    })
+    let epoch = epochs.rfind(|epoch| epoch.after_revision < end.revision).map(|epoch| epoch.epoch);
+    let revision = if is_compared { 0 } else { end.revision };
+    continues(Unproven { revision, epoch, users, is_auth_enabled }, end.loss)
 }

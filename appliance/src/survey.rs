@@ -23,9 +23,9 @@ use tokio::time::timeout;
 const MEMBER_TIMEOUT: Duration = READ_TIMEOUT.saturating_add(Duration::from_secs(5));
 /// How long a survey waits for a member that was silent the last time.
 const SILENT_MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a store that is away may hold up a start or a join, and one that is only slow.
+/// How long a store that is away may hold up a start or a join.
 const STORE_TIMEOUT_AT_START: Duration = Duration::from_secs(5);
-const VAULT_TIMEOUT_AT_START: Duration = Duration::from_secs(30);
+/// How long it may take to read the vault, which needs about thirty requests.
 const VAULT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How a peer port without the page answers.
@@ -65,7 +65,6 @@ pub(crate) async fn members(context: &Context) -> View {
 pub(crate) async fn add_vault(context: &Context, view: &mut View) {
     let is_stopped = view.own.server == Server::Stopped;
     let may_start = is_stopped && (view.own.usable().is_some() || view.serving().next().is_some());
-    let limit = if may_start { VAULT_TIMEOUT_AT_START } else { VAULT_TIMEOUT };
     let reading = async {
         if may_start {
             reach_store(&context.settings).await?;
@@ -73,7 +72,7 @@ pub(crate) async fn add_vault(context: &Context, view: &mut View) {
         let backups = Backups::open(&context.settings).await?;
         anyhow::Ok((backups.readable_state().await?, backups))
     };
-    let (state, backups) = match within(limit, reading).await {
+    let (state, backups) = match in_time(reading).await {
         Ok(read) => read,
         Err(reason) => {
             view.vault = Some(Err(reason));
@@ -86,7 +85,7 @@ pub(crate) async fn add_vault(context: &Context, view: &mut View) {
     add_members(context, view).await;
     // Replicas can be slow, so only the seed asks them.
     if matches!(decide(view), Step::Seed(seeding) if !seeding.is_chosen) {
-        view.vault = Some(within(limit, backups.complete(&context.settings, state)).await);
+        view.vault = Some(in_time(backups.complete(&context.settings, state)).await);
     }
 }
 
@@ -99,11 +98,8 @@ async fn reach_store(settings: &Settings) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn within<T>(
-    limit: Duration,
-    reading: impl Future<Output = anyhow::Result<T>>,
-) -> Result<T, String> {
-    let read = timeout(limit, reading).await.ok().context("the store gives no answer");
+async fn in_time<T>(reading: impl Future<Output = anyhow::Result<T>>) -> Result<T, String> {
+    let read = timeout(VAULT_TIMEOUT, reading).await.ok().context("the store gives no answer");
     read.flatten().map_err(|error| describe(&error))
 }
 

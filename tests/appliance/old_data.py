@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import signal
+from pathlib import Path
 
 from members import Cluster, Member, children, start, stop, wait_for, wipe
 
@@ -78,6 +79,7 @@ def old_volume_and_a_damaged_commit() -> None:
     commit.write_bytes(sound[:-20] + bytes(20))
     only.start()
     only.says("waits for the vault")
+    only.refuses("only when its member serves", "backup")
     commit.write_bytes(sound)
     cluster.heals(keys)
 
@@ -102,6 +104,64 @@ def damaged_commits_that_hide_a_write() -> None:
     for path, content in later.items():
         path.write_bytes(content)
     wait_for("the key", lambda: "stored" in only.keys())
+
+
+def damage_end_of_log(does_compact: bool) -> tuple[Member, dict[Path, bytes]]:
+    """The member serves without the key `stored`. Returns the objects that had it."""
+    cluster = Cluster(1)
+    (only,) = cluster.members
+    only.start()
+    wait_for("a write", lambda: only.call("kv/put", key=b"first"))
+    only.retries("backup")
+    wait_for("a write", lambda: only.call("kv/put", key=b"logged"))
+    only.retries("get", "logged")
+    copy(only)
+    earlier = set(cluster.vault.glob("c/*/log/**/*"))
+    only.start()
+    wait_for("the log", lambda: only.log.read_text().count("Took over") > 1)
+    wait_for("a write", lambda: only.call("kv/put", key=b"stored"))
+    only.retries("get", "stored")
+    set_back(only)
+    paths = set(cluster.vault.glob("c/*/log/**/*")) - earlier
+    later = {path: path.read_bytes() for path in paths if path.is_file()}
+    for path, content in later.items():
+        path.write_bytes(content[:-20] + bytes(20))
+    with cluster.store_away():
+        only.start()
+        all_ready(only)
+        if does_compact:
+            written = [only.call("kv/put", key=b"apart") for _ in range(5)]
+            assert only.call("kv/compaction", revision=written[-1]["header"]["revision"])
+    wait_for("the refusal", lambda: "yet to compare its start" in only.command("backup").stderr)
+    assert not only.is_checked() and only.log.read_text().count("Took over") == 2
+    return only, later
+
+
+def damaged_log_that_hides_a_write() -> None:
+    only, later = damage_end_of_log(does_compact=True)
+    for path, content in later.items():
+        path.write_bytes(content)
+    only.says("another history")
+
+
+def take_over_beside_a_damaged_log() -> None:
+    only, _ = damage_end_of_log(does_compact=False)
+    assert "history differs" in only.command("backup", "--take-over").stdout
+    wait_for("the check", only.is_checked)
+    assert only.call("kv/put", key=b"later")
+    only.retries("get", "later")
+
+
+def unreadable_record_vouches_for_no_start() -> None:
+    cluster = Cluster(1)
+    (only,) = cluster.begin()
+    only.retries("backup")
+    record = only.files.with_name("holdfast-run.json")
+    sound = record.read_bytes()
+    record.write_bytes(sound[:20])
+    only.refuses("has yet to compare its start", "backup")
+    record.write_bytes(sound)
+    only.retries("backup")
 
 
 def old_majority_beside_a_sound_member() -> None:
@@ -209,4 +269,5 @@ def twin_of_an_idle_cluster() -> None:
 OLD_DATA = [old_volumes, old_volumes_and_a_late_store, old_volumes_that_compact_without_the_store,
             old_majority_beside_a_sound_member, former_sole_voter, abandoned_learner,
             twin_of_an_idle_cluster, restart_beside_a_spool, old_volume_and_a_damaged_commit,
-            damaged_commits_that_hide_a_write]
+            damaged_commits_that_hide_a_write, damaged_log_that_hides_a_write,
+            take_over_beside_a_damaged_log, unreadable_record_vouches_for_no_start]

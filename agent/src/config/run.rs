@@ -50,12 +50,20 @@ pub struct RestoreFrom {
 #[doc(hidden)]
 pub const RUN_RECORD_FILE: &str = "holdfast-run.json";
 
-/// Whether this agent's member has yet to check that it has not started on old data.
+/// What the agent reads of that file.
+#[derive(Deserialize)]
+struct MemberRecord {
+    unchecked: Option<serde::de::IgnoredAny>,
+}
+
+/// Whether this agent's member has yet to check that it has not started on old data. A record that
+/// cannot be read does not show that it has.
 pub(crate) fn is_start_unchecked() -> bool {
-    let path = std::env::var_os(super::RUN_DATA_DIR).map(PathBuf::from);
-    let bytes = path.and_then(|path| std::fs::read(path.join(RUN_RECORD_FILE)).ok());
-    let record = bytes.and_then(|bytes| serde_json::from_slice::<serde_json::Value>(&bytes).ok());
-    record.is_some_and(|record| record["unchecked"].is_object())
+    let Some(folder) = std::env::var_os(super::RUN_DATA_DIR).map(PathBuf::from) else {
+        return false;
+    };
+    let bytes = std::fs::read(folder.join(RUN_RECORD_FILE)).unwrap_or_default();
+    !matches!(serde_json::from_slice(&bytes), Ok(MemberRecord { unchecked: None }))
 }
 
 impl RunConfig {

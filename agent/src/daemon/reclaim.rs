@@ -6,7 +6,7 @@ use crate::care::{Inspector, Pressure};
 use crate::config::CareConfig;
 use crate::context::Context;
 use crate::etcd::survey;
-use crate::log::{LogLink, Role, copy, rival};
+use crate::log::{LogLink, Role, copy};
 use holdfast_vault::agents;
 use jiff::Timestamp;
 use std::cell::{Cell, RefCell};
@@ -110,8 +110,7 @@ async fn run(context: &Context, care: &CareConfig, pressure: Pressure) -> Result
     // A copy that has freed itself would get the log. But `holdfast run` must not stay full.
     if pressure == Pressure::NoSpace
         && vault.head().claim.is_none()
-        && rival::is_possible(&vault, &context.shared.lock().state)
-        && copy::has_other_processes(context, &survey::connect(&config.etcd)?, &vault).await?
+        && copy::is_possible(context, &survey::connect(&config.etcd)?, &vault).await?
     {
         return Err(copy::MAY_BE_COPY.into());
     }

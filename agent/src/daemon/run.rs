@@ -20,6 +20,7 @@ use crate::vaults::{self, ConnectKms};
 use holdfast_policies::health;
 use jiff::Timestamp;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -27,6 +28,8 @@ use tokio::sync::mpsc;
 
 /// How long threads may take to end with the process.
 const SHUTDOWN: Duration = Duration::from_secs(3);
+/// How long a single backup waits for the agent of `holdfast run`.
+const AGENT_START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How the agent runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -210,6 +213,19 @@ pub async fn once(
     run_once(config, parts, terminate, RoundRequest::Plain).await
 }
 
+/// Under `holdfast run`, only the member's own agent knows whether its data may be an old one.
+async fn wait_for_agent_of_member(directory: &Path) -> Result<(), AgentError> {
+    let answers = async |name| socket::connect(directory, name).await.is_ok();
+    let waiting = async {
+        while answers(socket::MEMBER_SOCKET).await && !answers(socket::SOCKET).await {
+            tokio::time::sleep(AGENT_START_TIMEOUT / 100).await;
+        }
+    };
+    let reason = "it starts only when its member serves; see `holdfast member status`";
+    let waited = tokio::time::timeout(AGENT_START_TIMEOUT, waiting).await;
+    waited.map_err(|_| AgentError::Refused(reason.to_owned()))
+}
+
 #[holdfast_vault::boxed(?Send)]
 async fn run_once(
     config: Config,
@@ -219,6 +235,9 @@ async fn run_once(
 ) -> Result<Outcome, AgentError> {
     let (metrics, _) = Metrics::new();
     let (directory, vault) = (config.state_directory.clone(), config.vault.url.clone());
+    if request == RoundRequest::Plain {
+        wait_for_agent_of_member(&directory).await?;
+    }
     let lock = match Lock::take(&directory) {
         Err(error @ StateError::Locked { .. }) => {
             tracing::info!("An agent already uses this state directory; asking it for a backup.");

@@ -16,6 +16,7 @@
 mod client;
 mod server;
 
+pub(super) use client::connect;
 pub use client::{AskError, ask, ask_at, notify_of_findings};
 pub use server::{Listener, PendingRequest, SocketError, serve};
 
@@ -29,7 +30,7 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const SOCKET: &str = "agent.sock";
+pub(super) const SOCKET: &str = "agent.sock";
 /// How long a request may take to arrive.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Requests that are open at once; more wait in the kernel's queue.
@@ -40,6 +41,10 @@ const ANSWER_LIMIT_BYTES: u64 = 4 << 20;
 pub(super) const UNREADABLE: &str = "this agent cannot read the request";
 /// The refusal of a request that the main loop has dropped.
 pub(super) const ENDING: &str = "it is stopping or reloading; try again";
+
+/// In the state directory: the socket of the member under `holdfast run`.
+#[doc(hidden)]
+pub const MEMBER_SOCKET: &str = "member.sock";
 
 /// A request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,6 +7,7 @@ use crate::config::EtcdConfig;
 use holdfast_api::client::{ClientError, Member};
 use holdfast_vault::Vault;
 use holdfast_vault::log::Log;
+use holdfast_vault::snapshot::SnapshotError;
 
 /// A member's id and its client URLs.
 pub type Address<'a> = (u64, &'a [String]);
@@ -48,16 +49,43 @@ pub async fn have_same_users(
     if before == after { Ok(theirs == after) } else { Err("they are being changed".to_owned()) }
 }
 
-/// Whether a member has the last records of the vault.
-///
-/// # Errors
-/// Why that is not known.
-pub async fn continuity(
-    config: &EtcdConfig,
-    address: Address<'_>,
-    vault: &Vault,
-) -> Result<Continuity, String> {
-    let log = Log::list_ends(vault.chain()).await.map_err(|error| error.to_string())?;
-    let (end, _) = HistoryEnd::of(vault, &log).await.map_err(|error| error.to_string())?;
-    end.ask(&reach(config, address).await?).await.map_err(|error| error.to_string())
+/// The last that a vault is known to have stored, even if damage keeps a restore from reaching it.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct VaultEnd {
+    records: HistoryEnd,
+    /// That of the log or the newest snapshot, whichever is later.
+    pub revision: i64,
+    /// Why the log may have had more.
+    pub loss: Option<String>,
+}
+
+impl VaultEnd {
+    /// Reads the last objects of the log.
+    ///
+    /// # Errors
+    /// The store or the key service has failed.
+    pub async fn read(vault: &Vault) -> Result<VaultEnd, SnapshotError> {
+        let log = Log::list_ends(vault.chain()).await?;
+        let (records, last) = HistoryEnd::of(vault, &log).await?;
+        let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
+        let mut epochs = vault.head().log_epochs().iter();
+        let first = epochs.find(|epoch| epoch.lineage_id == latest.lineage_id);
+        let readable = last.map(|last| (last.position.epoch, last.position.number));
+        let readable = readable.or(first.map(|first| (first.epoch, 0)));
+        let loss = readable.and_then(|place| log.damaged().split_off(&place).into_values().next());
+        Ok(VaultEnd { revision: records.revision.max(latest.revision), records, loss })
+    }
+
+    /// Whether a member has these last records.
+    ///
+    /// # Errors
+    /// Why the member does not tell.
+    pub async fn continuity(
+        &self,
+        config: &EtcdConfig,
+        address: Address<'_>,
+    ) -> Result<Continuity, String> {
+        self.records.ask(&reach(config, address).await?).await.map_err(|error| error.to_string())
+    }
 }

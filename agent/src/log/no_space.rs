@@ -62,7 +62,7 @@ impl Log<'_> {
                 tokio::time::sleep(HEAD_START).await;
                 return Ok(false);
             }
-            let may_be_copy = copy::has_other_processes(self.context, &lease.client, vault).await?;
+            let may_be_copy = copy::is_possible(self.context, &lease.client, vault).await?;
             if may_be_copy {
                 outage.note(copy::MAY_BE_COPY);
                 tokio::time::sleep(self.context.config.timings.chain_poll / 3).await;

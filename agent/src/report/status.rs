@@ -434,7 +434,11 @@ impl Pending {
                 status.problems.push(proto::Problem { origin, ..problem.clone() });
             }
         }
-        let care = self.care.clone().or_else(|| Report::of(&before));
+        let mut care = self.care.clone().or_else(|| Report::of(&before));
+        // The processes tell the cluster of the log's writer from a copy, so only it names them.
+        if let Some(care) = care.as_mut().filter(|_| self.plan.log_overdue.is_none()) {
+            care.started_ms = Report::of(&before).unwrap_or_default().started_ms;
+        }
         status.observations = care.as_ref().map(Report::observations).unwrap_or_default();
         keep_evidence(&mut status, before);
         write(&self.access, &status).await

@@ -20,6 +20,10 @@ use std::time::Duration;
 /// How long a backup waits for the member to check its start.
 const START_CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
+fn postponed(endpoint: String, reason: String) -> RoundError {
+    NoMember::NoneUsable(vec![Candidate { endpoint, reason, usable: false }]).into()
+}
+
 impl Round<'_> {
     /// Fails unless the cluster may begin a lineage. Gives whether that lineage is confirmed.
     pub(super) async fn succeed(
@@ -42,7 +46,8 @@ impl Round<'_> {
             Some(evidence) => {
                 Err(RoundError::StillWritten { evidence, reason: reason.into(), refused })
             }
-            None => Ok(rule == Rule::Confirm),
+            None if matches!(rule, Rule::Begin | Rule::Confirm) => Ok(rule == Rule::Confirm),
+            None => self.check_copy(vault).await.map(|_| false),
         }
     }
 
@@ -66,11 +71,10 @@ impl Round<'_> {
         }
     }
 
-    /// Under `holdfast run`: whether a snapshot would replace the state with which the member has
-    /// yet to compare its start.
-    pub(super) async fn hides_unchecked_start(&self, vault: &Vault) -> bool {
+    /// Under `holdfast run`: whether the member fails to compare its start with the vault.
+    pub(super) async fn stays_unchecked(&self, vault: &Vault) -> bool {
         let checked = async {
-            while !self.takes_over && vault.relief_of().is_none() && is_start_unchecked() {
+            while vault.relief_of().is_none() && is_start_unchecked() {
                 tokio::time::sleep(START_CHECK_TIMEOUT / 100).await;
             }
         };
@@ -111,27 +115,37 @@ impl Round<'_> {
             _ => rival::evidence_against_twin(self.context, vault, &client).await?,
         };
         let reason = "that agent does not hold the lease in this cluster".to_owned();
-        let postpone = |reason| {
-            let member = Candidate { endpoint: choice.endpoint, reason, usable: false };
-            Err(NoMember::NoneUsable(vec![member]).into())
-        };
         match evidence {
             Some(_) if self.takes_over => Ok(Some(reason)),
-            Some(Twin::Possible(evidence)) => postpone(format!(
-                "during NOSPACE, only the agent that writes the revision log takes one \
-                 ({evidence}); run `holdfast reclaim`"
+            Some(Twin::Possible(evidence)) => Err(postponed(
+                choice.endpoint,
+                format!(
+                    "during NOSPACE, only the agent that writes the revision log takes one \
+                     ({evidence}); run `holdfast reclaim`"
+                ),
             )),
             Some(Twin::Certain(evidence)) => {
                 Err(RoundError::StillWritten { evidence, reason, refused })
             }
-            None if !self.is_requested
-                && rival::is_full(&client).await
-                && copy::has_other_processes(self.context, &client, vault).await? =>
-            {
-                postpone(copy::MAY_BE_COPY.to_owned())
-            }
-            None => Ok(None),
+            None => self.check_copy(vault).await,
         }
+    }
+
+    /// While the log's writer is silent: fails a scheduled backup of a full cluster that may be a
+    /// copy. With `--take-over`, gives the reason for a new lineage instead.
+    #[holdfast_vault::boxed(?Send)]
+    async fn check_copy(&self, vault: &mut Vault) -> Result<Option<String>, RoundError> {
+        if self.is_requested && !self.takes_over {
+            return Ok(None);
+        }
+        let Target { client, choice, .. } = self.choose().await?;
+        let may_be_copy = vault.newest_facts().await?.etcd_cluster_id == choice.status.cluster_id
+            && rival::is_full(&client).await
+            && copy::is_possible(self.context, &client, vault).await?;
+        if may_be_copy && !self.takes_over {
+            return Err(postponed(choice.endpoint, copy::MAY_BE_COPY.to_owned()));
+        }
+        Ok(may_be_copy.then(|| "it is full, and cannot be told from a copy".to_owned()))
     }
 
     /// Asks the whole vault first if agreement with the newest snapshot would prove too little:

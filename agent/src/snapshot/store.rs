@@ -18,8 +18,8 @@ use holdfast_vault::snapshot::{Outcome, SnapshotError, SnapshotOptions, Summary}
 
 const NO_QUORUM: &str = "the member had no quorum during the last backup, so the cluster may have \
                          newer data; list all members as endpoints, and back up again";
-const UNCHECKED: &str = "the member has yet to compare its start with the vault. If the vault \
-     has lost its newest commit, mend it, or run `holdfast backup --take-over`";
+const UNCHECKED: &str = "the member has yet to compare its start with the vault. If `holdfast vault \
+     check` finds damage, mend it, or run `holdfast backup --take-over`";
 
 type Verdicts = Vec<((i64, i64), Verdict)>;
 
@@ -112,7 +112,8 @@ impl Round<'_> {
         alarms: &mut Vec<Alarm>,
     ) -> Result<Outcome, RoundError> {
         let processes = self.processes(taken).await?;
-        if self.hides_unchecked_start(vault).await {
+        // A snapshot would replace the state with which the member has to compare its start.
+        if !self.takes_over && self.stays_unchecked(vault).await {
             return Ok(Outcome::Late { reason: UNCHECKED.to_owned() });
         }
         let outcome = self.continue_or_fork(vault, (taken, &processes), options, alarms).await?;

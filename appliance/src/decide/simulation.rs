@@ -325,6 +325,7 @@ fn it_fails_without_any_one_of_its_guards() {
         (Flaw::NoUsers, 312, "old data serves"),
         (Flaw::NoComparison, 4040, "ready members differ"),
         (Flaw::IdleIsDead, 57, "a twin takes the vault"),
+        (Flaw::EarlyLog, 71, "a sound member stops"),
     ] {
         let fails =
             |seed: &u64| simulate(*seed, Some(flaw)).is_err_and(|text| text.starts_with(expected));

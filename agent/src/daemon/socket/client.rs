@@ -50,7 +50,7 @@ pub async fn ask_at(
     answered.await.map_err(AskError::Lost)
 }
 
-async fn connect(directory: &Path, name: &str) -> io::Result<UnixStream> {
+pub(in crate::daemon) async fn connect(directory: &Path, name: &str) -> io::Result<UnixStream> {
     let open = File::open(directory)?;
     UnixStream::connect(address(&directory.join(name), &open)).await
 }

@@ -40,6 +40,8 @@ pub(super) enum Flaw {
     NoComparison,
     /// A stranger does not wait for the sign of an idle cluster.
     IdleIsDead,
+    /// An agent takes the log over before its member's start is checked.
+    EarlyLog,
 }
 
 /// What else writes to the vault.
@@ -195,7 +197,9 @@ impl World {
             return;
         }
         if spooled.is_none() {
-            if !node.reaches_store || self.compacts && node.state.record.unchecked.is_some() {
+            // Only a compaction makes it necessary to wait for the check.
+            let waits = self.compacts && self.flaw != Some(Flaw::EarlyLog);
+            if !node.reaches_store || waits && node.state.record.unchecked.is_some() {
                 return;
             }
             self.epochs.1 = Some(self.new_id());

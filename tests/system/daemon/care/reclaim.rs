@@ -178,28 +178,71 @@ async fn a_full_twin_is_refused_once_either_cluster_has_written_and_stays_so() {
     tokio::join!(check(false), check(true));
 }
 
+#[derive(PartialEq)]
+enum Twin {
+    Ahead,
+    Behind,
+    WithoutMetrics,
+    WithoutLog,
+}
+
 #[tokio::test]
 async fn a_full_twin_does_not_get_the_log_while_the_right_agent_is_down() {
-    let (rig, site, copy) = full_twins().await;
+    tokio::join!(beside_a_stopped_agent(Twin::Ahead), beside_a_stopped_agent(Twin::Behind));
+}
+
+#[tokio::test]
+async fn a_full_twin_without_metrics_or_a_log_does_not_get_the_vault() {
+    tokio::join!(
+        beside_a_stopped_agent(Twin::WithoutMetrics),
+        beside_a_stopped_agent(Twin::WithoutLog)
+    );
+}
+
+async fn beside_a_stopped_agent(twin: Twin) {
+    let (rig, site, mut copy) = full_twins().await;
+    if twin == Twin::WithoutMetrics {
+        let [port, _] = holdfast_peers::free_ports();
+        copy.stop().await;
+        copy.flags().push(format!("--listen-client-http-urls=http://127.0.0.1:{port}"));
+        copy.boot().await;
+    }
     let mut own = active(&rig.site).await;
+    if twin == Twin::Behind {
+        write(&rig.etcd().client(), [delete("/app/state/1")]).await;
+    } else {
+        write(&copy.client(), [delete("first")]).await;
+    }
     own.stored(rig.revision().await).await;
     own.logged("etcd needs care.").await;
     own.signal("TERM");
     own.ended().await;
-    write(&copy.client(), [delete("first")]).await;
+    let snapshots = rig.site.snapshots().await.len();
     super::configure(&site, AUTOMATIC, "");
+    if twin == Twin::WithoutLog {
+        reconfigure(&site, "revisionLog:\n  recoveryPoint: 1s\n", "");
+    }
     let mut other = Agent::start(&site, &[]);
-    other.says(503, "may be a copy").await;
-    other.logged("Cannot reclaim space.").await;
+    if twin == Twin::Ahead {
+        other.says(503, "may be a copy").await;
+    }
+    // The later attempts come after it has written its own status.
+    let attempt = if twin == Twin::Behind { "may be a copy" } else { "Cannot reclaim space." };
+    other.wait("three attempts", |other| other.log().matches(attempt).count() > 2).await;
     assert!(copy.ctl(&["alarm", "list"]).contains("NOSPACE"));
-    assert_eq!(other.metric(ACTIVE), Some(0.0));
+    assert_ne!(other.metric(ACTIVE), Some(1.0));
+    assert_eq!(rig.site.snapshots().await.len(), snapshots);
     assert_eq!(configured(&rig.site, "get first").await.out, "1");
     let mut own = active(&rig.site).await;
     own.stored(write(&rig.etcd().client(), [delete("/app/state/0")]).await).await;
 }
 
 #[tokio::test]
-async fn one_command_frees_a_full_cluster_that_has_restarted_and_lost_its_agent() {
+async fn one_command_ends_the_doubt_about_a_full_cluster_that_has_restarted_and_lost_its_agent() {
+    tokio::join!(ends_the_doubt("reclaim --yes"), ends_the_doubt("backup --take-over"));
+}
+
+async fn ends_the_doubt(command: &str) {
     let mut rig = Rig::start(holdfast_peers::any_etcd(), 1, "").await;
     rig.overfill(9).await;
     let mut own = active(&rig.site).await;
@@ -213,9 +256,10 @@ async fn one_command_frees_a_full_cluster_that_has_restarted_and_lost_its_agent(
     let site = rig.site.neighbour();
     let mut next = Agent::start(&site, &[]);
     next.says(503, "may be a copy").await;
-    let done = configured(&site, "reclaim --yes").await;
-    assert!(done.succeeded, "{}", done.err);
-    next.stored(rig.write().await).await;
+    let done = configured(&site, command).await;
+    assert!(done.out.contains("history differs") || done.succeeded, "{}{}", done.out, done.err);
+    next.stored(write(&rig.etcd().client(), [delete("/app/state/0")]).await).await;
+    site.back_up().await;
     next.says(200, "ok").await;
 }
 
