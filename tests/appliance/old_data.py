@@ -106,7 +106,7 @@ def damaged_commits_that_hide_a_write() -> None:
     wait_for("the key", lambda: "stored" in only.keys())
 
 
-def damage_end_of_log(does_compact: bool) -> tuple[Member, dict[Path, bytes]]:
+def damage_end_of_log(does_compact: bool, is_lost: bool = False) -> tuple[Member, dict[Path, bytes]]:
     """The member serves without the key `stored`. Returns the objects that had it."""
     cluster = Cluster(1)
     (only,) = cluster.members
@@ -121,11 +121,16 @@ def damage_end_of_log(does_compact: bool) -> tuple[Member, dict[Path, bytes]]:
     wait_for("the log", lambda: only.log.read_text().count("Took over") > 1)
     wait_for("a write", lambda: only.call("kv/put", key=b"stored"))
     only.retries("get", "stored")
+    # After an orderly stop, the agent's status names the last object.
+    stop(only, how=signal.SIGTERM if is_lost else signal.SIGKILL)
     set_back(only)
     paths = set(cluster.vault.glob("c/*/log/**/*")) - earlier
     later = {path: path.read_bytes() for path in paths if path.is_file()}
     for path, content in later.items():
-        path.write_bytes(content[:-20] + bytes(20))
+        if is_lost:
+            path.unlink()
+        else:
+            path.write_bytes(content[:-20] + bytes(20))
     with cluster.store_away():
         only.start()
         all_ready(only)
@@ -133,6 +138,7 @@ def damage_end_of_log(does_compact: bool) -> tuple[Member, dict[Path, bytes]]:
             written = [only.call("kv/put", key=b"apart") for _ in range(5)]
             assert only.call("kv/compaction", revision=written[-1]["header"]["revision"])
     wait_for("the refusal", lambda: "yet to compare its start" in only.command("backup").stderr)
+    assert "may be old" in only.must("member", "status")
     assert not only.is_checked() and only.log.read_text().count("Took over") == 2
     return only, later
 
@@ -144,8 +150,8 @@ def damaged_log_that_hides_a_write() -> None:
     only.says("another history")
 
 
-def take_over_beside_a_damaged_log() -> None:
-    only, _ = damage_end_of_log(does_compact=False)
+def take_over_beside_a_lost_log() -> None:
+    only, _ = damage_end_of_log(does_compact=False, is_lost=True)
     assert "history differs" in only.command("backup", "--take-over").stdout
     wait_for("the check", only.is_checked)
     assert only.call("kv/put", key=b"later")
@@ -270,4 +276,4 @@ OLD_DATA = [old_volumes, old_volumes_and_a_late_store, old_volumes_that_compact_
             old_majority_beside_a_sound_member, former_sole_voter, abandoned_learner,
             twin_of_an_idle_cluster, restart_beside_a_spool, old_volume_and_a_damaged_commit,
             damaged_commits_that_hide_a_write, damaged_log_that_hides_a_write,
-            take_over_beside_a_damaged_log, unreadable_record_vouches_for_no_start]
+            take_over_beside_a_lost_log, unreadable_record_vouches_for_no_start]

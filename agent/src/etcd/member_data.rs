@@ -69,11 +69,14 @@ impl VaultEnd {
         let log = Log::list_ends(vault.chain()).await?;
         let (records, last) = HistoryEnd::of(vault, &log).await?;
         let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
-        let mut epochs = vault.head().log_epochs().iter();
-        let first = epochs.find(|epoch| epoch.lineage_id == latest.lineage_id);
+        let mut runs = log.runs().iter().filter(|run| run.listed.lineage_id == latest.lineage_id);
+        let stored = runs.rfind(|run| !run.numbers.is_empty());
+        let stored = stored.map(|run| (run.epoch(), run.numbers.end - 1));
         let readable = last.map(|last| (last.position.epoch, last.position.number));
-        let readable = readable.or(first.map(|first| (first.epoch, 0)));
-        let loss = readable.and_then(|place| log.damaged().split_off(&place).into_values().next());
+        let loss = stored.filter(|_| stored > readable).map(|(epoch, number)| {
+            let name = vault.access().names().log(epoch, number);
+            format!("the last object of the revision log is lost or damaged: {name}")
+        });
         Ok(VaultEnd { revision: records.revision.max(latest.revision), records, loss })
     }
 

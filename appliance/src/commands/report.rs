@@ -27,6 +27,9 @@ pub struct Report {
     pub cluster_id: Option<String>,
     /// The time and the result of the recovery that began this cluster.
     pub last_recovery: Option<String>,
+    /// Whether its server runs, and has yet to be compared with the vault.
+    #[serde(default)]
+    is_unchecked: bool,
     alarms: Vec<String>,
     members: Vec<Line>,
     moved_aside: Vec<PathBuf>,
@@ -98,6 +101,7 @@ impl Report {
             cluster_id,
             last_recovery: recovery
                 .map(|recovery| format!("{}: {}", text::time(recovery.time_ms), recovery.text)),
+            is_unchecked: own.server != Server::Stopped && own.record.unchecked.is_some(),
             alarms,
             members,
             moved_aside: volume::moved_aside(&context.settings),
@@ -117,6 +121,9 @@ impl fmt::Display for Report {
             write!(f, "\n{name:width$}  {data:7}  {revision:>11}  {activity}")?;
         }
         write!(f, "\n\nInstallation: {}", self.installation)?;
+        if self.is_unchecked {
+            write!(f, "\nIts data is not yet compared with the vault, and may be old.")?;
+        }
         self.alarms.iter().try_for_each(|alarm| write!(f, "\nALARM: {alarm}"))?;
         self.last_recovery.iter().try_for_each(|text| write!(f, "\nLast recovery: {text}."))?;
         self.moved_aside.iter().try_for_each(|path| write!(f, "\nMoved aside: {}", path.display()))
