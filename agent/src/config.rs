@@ -38,8 +38,8 @@ pub use hooks::{Command, Format, HooksConfig, Receiver};
 pub use object_lock::ObjectLockConfig;
 pub use reference::reference;
 pub use revision_log::RevisionLogConfig;
-pub(crate) use run::is_start_unchecked;
-pub use run::{RUN_RECORD_FILE, Recovery, RestoreFrom, RunConfig};
+pub use run::{RUN_RECORD_FILE, RUN_TAKE_OVER_FILE, Recovery, RestoreFrom, RunConfig};
+pub(crate) use run::{UNCHECKED, is_start_unchecked};
 pub use sections::{
     DrillConfig, EtcdConfig, LogConfig, LogFormat, PruneConfig, ScheduleConfig, Sealing,
     SpoolConfig, VaultConfig,

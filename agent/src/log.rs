@@ -26,7 +26,7 @@ mod watch;
 pub use link::LogLink;
 pub(crate) use link::{Incident, Role, Sealed};
 
-use crate::config::{RUN_DATA_DIR, RevisionLogConfig, is_start_unchecked, machine};
+use crate::config::{RUN_DATA_DIR, RevisionLogConfig, UNCHECKED, is_start_unchecked, machine};
 use crate::context::Context;
 use crate::etcd::survey::ConnectError;
 use crate::report::outage::Outage;
@@ -268,7 +268,10 @@ impl Log<'_> {
             // Only an agent that reaches the store asks for the lease.
             match lease.remaining().await? {
                 // The log would get ahead of the start that the member has to compare with it.
-                None if is_start_unchecked() => {}
+                None if is_start_unchecked() => {
+                    outage.failed(UNCHECKED).await;
+                    continue;
+                }
                 None if self.refresh(open).await?
                     && self.is_elected(&lease, &mut open.vault).await? =>
                 {

@@ -192,8 +192,9 @@ impl<'a> Round<'a> {
         if left_log.is_none() {
             left_log = self.check_twin(vault).await?;
         }
-        if left_log.is_none() && self.takes_over && self.stays_unchecked(vault).await {
-            left_log = Some("its start cannot be compared with the vault".to_owned());
+        if self.takes_over && self.stays_unchecked(vault).await {
+            self.confirm_start(vault).await;
+            left_log.get_or_insert("its start cannot be compared with the vault".to_owned());
         }
         // A cluster that was refused is not read again just to be refused again.
         if let (Some(reason), Some(_)) = (&left_log, &self.state.refused) {

@@ -7,6 +7,7 @@ use crate::decide::{History, Unproven};
 use crate::state::Server;
 use crate::status::Current;
 use anyhow::anyhow;
+use holdfast_agent::config::RUN_TAKE_OVER_FILE;
 use holdfast_agent::etcd::continuity::Continuity;
 use holdfast_agent::etcd::member_data::VaultEnd;
 use std::time::{Duration, Instant};
@@ -17,6 +18,8 @@ const PAUSE: Duration = Duration::from_millis(250);
 
 /// Never ends.
 pub(crate) async fn check(context: &Context) {
+    // It counts only for the process that a person has seen.
+    take_confirmation(context);
     let (mut failing_since, mut last_failure) = (None, String::new());
     loop {
         let is_due = |current: &Current| {
@@ -43,6 +46,11 @@ pub(crate) async fn check(context: &Context) {
     }
 }
 
+/// Whether `backup --take-over` has said that this member's data is the right one.
+fn take_confirmation(context: &Context) -> bool {
+    std::fs::remove_file(context.settings.agent.state_directory.join(RUN_TAKE_OVER_FILE)).is_ok()
+}
+
 /// `None`: the server has no quorum. `failing_since`: since when it has refused to show its
 /// records.
 async fn compare(
@@ -52,6 +60,9 @@ async fn compare(
     let since = failing_since.take();
     if context.status.state().await.server != Server::Serving {
         return Ok(None);
+    }
+    if take_confirmation(context) {
+        return Ok(Some(History::Continues(Unproven::default())));
     }
     let mut backups = Backups::open(&context.settings).await?;
     let vault = backups.readable_state().await?;
@@ -75,14 +86,15 @@ async fn compare(
     {
         return Ok(Some(History::Differs));
     }
-    let (config, end) = (&context.settings.agent, VaultEnd::read(&backups.vault).await?);
+    let config = &context.settings.agent;
+    let end = VaultEnd::read(&backups.vault, config.revision_log.is_some()).await?;
     let address = (data.member_id, &own.client_urls[..]);
     let is_compared = match end.continuity(&config.etcd, address).await {
         Ok(Continuity::Differs(reason)) => {
             tracing::error!(reason, "The data does not continue the vault's.");
             return Ok(Some(History::Differs));
         }
-        Ok(Continuity::Continues { compact_revision, .. }) => compact_revision <= end.revision,
+        Ok(Continuity::Continues { compact_revision, .. }) => end.is_comparable(compact_revision),
         // A wrong login does not keep a start unchecked.
         Err(reason) => {
             let since = since.unwrap_or_else(Instant::now);

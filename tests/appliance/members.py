@@ -62,7 +62,7 @@ class Member:
         cluster = self.cluster
         etcd = str(PEERS / f"etcd-{self.server}")
         upstream = {} if self.server == "bundled" else {"serverBinary": etcd}
-        self.config.write_text(json.dumps({
+        sections = {
             "etcd": {"endpoints": [f"http://{self.host}:2379"], **cluster.login},
             "vault": {"url": str(cluster.vault), "encryptionConfig": "keys.yaml",
                       "replicas": cluster.replicas},
@@ -72,7 +72,9 @@ class Member:
             "stateDirectory": str(self.volume / "agent"),
             "run": cluster.run | upstream,
             **cluster.sections,
-        }))
+        }
+        given = {name: fields for name, fields in sections.items() if fields is not None}
+        self.config.write_text(json.dumps(given))
         peers = ",".join(f"{other.name}=http://{other.host}:2380" for other in cluster.members)
         with self.lock:
             self.process = subprocess.Popen(

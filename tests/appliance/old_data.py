@@ -152,10 +152,37 @@ def damaged_log_that_hides_a_write() -> None:
 
 def take_over_beside_a_lost_log() -> None:
     only, _ = damage_end_of_log(does_compact=False, is_lost=True)
+    wait_for("the alarm", lambda: "cannot take over the revision log" in only.command("status").stdout)
+    before = only.call("auth/user/add", name="later", password="later")["header"]["cluster_id"]
     assert "history differs" in only.command("backup", "--take-over").stdout
     wait_for("the check", only.is_checked)
-    assert only.call("kv/put", key=b"later")
+    assert only.call("kv/put", key=b"later")["header"]["cluster_id"] == before
     only.retries("get", "later")
+
+
+def old_volume_after_the_log_was_switched_off() -> None:
+    cluster = Cluster(1)
+    (only,) = cluster.begin()
+    cluster.stored()
+    with cluster.writing:
+        cluster.sections = {"revisionLog": None}
+        copy(only)
+        only.start()
+        wait_for("a write", lambda: only.call("kv/put", key=b"stored"))
+        only.retries("backup")
+        # The snapshot is later, so this damage hides nothing.
+        last = max(path for path in cluster.vault.glob("c/*/log/**/*") if path.is_file())
+        stop(only)
+        last.write_bytes(last.read_bytes()[:-20] + bytes(20))
+        only.start()
+        wait_for("the check", only.is_checked)
+        set_back(only)
+        with cluster.store_away():
+            only.start()
+            all_ready(only)
+            for _ in range(15):
+                assert only.call("kv/put", key=b"apart")
+        only.says("another history")
 
 
 def unreadable_record_vouches_for_no_start() -> None:
@@ -276,4 +303,5 @@ OLD_DATA = [old_volumes, old_volumes_and_a_late_store, old_volumes_that_compact_
             old_majority_beside_a_sound_member, former_sole_voter, abandoned_learner,
             twin_of_an_idle_cluster, restart_beside_a_spool, old_volume_and_a_damaged_commit,
             damaged_commits_that_hide_a_write, damaged_log_that_hides_a_write,
-            take_over_beside_a_lost_log, unreadable_record_vouches_for_no_start]
+            take_over_beside_a_lost_log, unreadable_record_vouches_for_no_start,
+            old_volume_after_the_log_was_switched_off]

@@ -50,7 +50,15 @@ pub struct RestoreFrom {
 #[doc(hidden)]
 pub const RUN_RECORD_FILE: &str = "holdfast-run.json";
 
-/// What the agent reads of that file.
+/// In the state directory: tells the member that a person has confirmed its start.
+#[doc(hidden)]
+pub const RUN_TAKE_OVER_FILE: &str = "take-over";
+
+/// Why the agent of `holdfast run` stores nothing.
+pub(crate) const UNCHECKED: &str = "the member has yet to compare its start with the vault. If \
+     `holdfast vault check` finds damage, mend it, or run `holdfast backup --take-over`";
+
+/// What the agent reads of the member's record.
 #[derive(Deserialize)]
 struct MemberRecord {
     unchecked: Option<serde::de::IgnoredAny>,

@@ -235,9 +235,7 @@ async fn run_once(
 ) -> Result<Outcome, AgentError> {
     let (metrics, _) = Metrics::new();
     let (directory, vault) = (config.state_directory.clone(), config.vault.url.clone());
-    if request == RoundRequest::Plain {
-        wait_for_agent_of_member(&directory).await?;
-    }
+    wait_for_agent_of_member(&directory).await?;
     let lock = match Lock::take(&directory) {
         Err(error @ StateError::Locked { .. }) => {
             tracing::info!("An agent already uses this state directory; asking it for a backup.");

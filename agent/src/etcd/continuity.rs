@@ -11,7 +11,7 @@ use holdfast_policies::history::{self, MARKS, Relation, Sample};
 use holdfast_restore::recover::{contents::version, versions};
 use holdfast_vault::Vault;
 use holdfast_vault::format::Record;
-use holdfast_vault::log::{Log, LogSummary, record_digest};
+use holdfast_vault::log::{Log, LogEnd, LogSummary, record_digest};
 use holdfast_vault::snapshot::SnapshotError;
 use holdfast_vault::snapshot::view::SnapshotView;
 use std::sync::Arc;
@@ -59,7 +59,19 @@ impl HistoryEnd {
         log: &Log,
     ) -> Result<(HistoryEnd, Option<Arc<LogSummary>>), SnapshotError> {
         let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
-        let logged = log.end(&latest.lineage_id, MARKS.into()).await?;
+        HistoryEnd::after(vault, log.end(&latest.lineage_id, MARKS.into()).await?).await
+    }
+
+    /// The end of the newest snapshot.
+    pub(super) async fn of_snapshot(vault: &Vault) -> Result<HistoryEnd, SnapshotError> {
+        Ok(HistoryEnd::after(vault, None).await?.0)
+    }
+
+    async fn after(
+        vault: &Vault,
+        logged: Option<LogEnd>,
+    ) -> Result<(HistoryEnd, Option<Arc<LogSummary>>), SnapshotError> {
+        let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
         let (last, mut records) =
             logged.map(|end| (Some(end.last), end.records)).unwrap_or_default();
         let (revision, cluster_id) = match &last {

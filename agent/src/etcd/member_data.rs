@@ -61,23 +61,35 @@ pub struct VaultEnd {
 }
 
 impl VaultEnd {
-    /// Reads the last objects of the log.
+    /// `has_log`: whether the configuration has one.
     ///
     /// # Errors
     /// The store or the key service has failed.
-    pub async fn read(vault: &Vault) -> Result<VaultEnd, SnapshotError> {
+    pub async fn read(vault: &Vault, has_log: bool) -> Result<VaultEnd, SnapshotError> {
         let log = Log::list_ends(vault.chain()).await?;
-        let (records, last) = HistoryEnd::of(vault, &log).await?;
+        let (mut records, last) = HistoryEnd::of(vault, &log).await?;
         let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
+        let is_overtaken = records.revision < latest.revision;
+        if is_overtaken {
+            records = HistoryEnd::of_snapshot(vault).await?;
+        }
         let mut runs = log.runs().iter().filter(|run| run.listed.lineage_id == latest.lineage_id);
         let stored = runs.rfind(|run| !run.numbers.is_empty());
         let stored = stored.map(|run| (run.epoch(), run.numbers.end - 1));
         let readable = last.map(|last| (last.position.epoch, last.position.number));
-        let loss = stored.filter(|_| stored > readable).map(|(epoch, number)| {
-            let name = vault.access().names().log(epoch, number);
-            format!("the last object of the revision log is lost or damaged: {name}")
-        });
-        Ok(VaultEnd { revision: records.revision.max(latest.revision), records, loss })
+        // A log that is still written may have gone beyond that snapshot in one object.
+        let loss = stored.filter(|_| stored > readable && (has_log || !is_overtaken)).map(
+            |(epoch, number)| {
+                let name = vault.access().names().log(epoch, number);
+                format!("the last object of the revision log is lost or damaged: {name}")
+            },
+        );
+        Ok(VaultEnd { revision: records.revision, records, loss })
+    }
+
+    /// Whether a member that has compacted this far can show that it has the last record.
+    pub fn is_comparable(&self, compact_revision: i64) -> bool {
+        compact_revision <= self.revision && !self.records.digest().is_empty()
     }
 
     /// Whether a member has these last records.

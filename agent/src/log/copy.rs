@@ -14,10 +14,10 @@ use holdfast_vault::chain::ChainError;
 use holdfast_vault::{Vault, status};
 
 /// Why an agent writes neither the log nor scheduled snapshots.
-pub(crate) const MAY_BE_COPY: &str = "etcd has the alarm NOSPACE, and its /metrics show none of the \
-     processes that the last writer of the log has seen, so one of two clusters may be a copy. Stop \
-     the agent of any rehearsal. In the right cluster, run `holdfast reclaim`, or else `holdfast \
-     backup --take-over`";
+pub(crate) const MAY_BE_COPY: &str = "etcd has the alarm NOSPACE, and its /metrics show none of \
+     the processes that the last writer of the log has seen, so one of two clusters may be a copy. \
+     Stop the agent of any rehearsal. In the right cluster, run `holdfast reclaim`, or else \
+     `holdfast backup --take-over`";
 
 /// Whether another agent has written the log, and no member is known to have a process that it has
 /// seen. A cluster must not get in by failing to answer.

@@ -3,7 +3,7 @@
 use super::recognition::Recognition;
 use super::take::{Content, Target};
 use super::{MemberSnapshot, Round, RoundError};
-use crate::config::is_start_unchecked;
+use crate::config::{RUN_TAKE_OVER_FILE, is_start_unchecked};
 use crate::etcd::member::{Candidate, MemberStatus, NoMember};
 use crate::log::rival::{self, Rule, Twin};
 use crate::log::{Role, copy};
@@ -79,6 +79,18 @@ impl Round<'_> {
             }
         };
         tokio::time::timeout(START_CHECK_TIMEOUT, checked).await.is_err()
+    }
+
+    /// For `--take-over`: lets the member count as checked. That must come before the snapshot,
+    /// which has more than the member had at its start.
+    pub(super) async fn confirm_start(&self, vault: &Vault) {
+        let path = self.config.state_directory.join(RUN_TAKE_OVER_FILE);
+        match std::fs::write(&path, "") {
+            Ok(()) => _ = self.stays_unchecked(vault).await,
+            Err(error) => tracing::error!(%error, "Cannot tell the member of the take-over."),
+        }
+        // The member has usually removed it.
+        let _ = std::fs::remove_file(&path);
     }
 
     /// Whether the log's writer is an agent of this cluster that may follow an outvoted member.

@@ -7,6 +7,7 @@ use super::old_keys::{Processes, compacted_end};
 use super::recognition::Recognition;
 use super::take::Content;
 use super::{MemberSnapshot, Round, RoundError, RoundReport, Stored};
+use crate::config::UNCHECKED;
 use crate::etcd::contested::{self, Side, Verdict};
 use crate::etcd::voters::Voters;
 use crate::etcd::{failures, v2};
@@ -18,8 +19,6 @@ use holdfast_vault::snapshot::{Outcome, SnapshotError, SnapshotOptions, Summary}
 
 const NO_QUORUM: &str = "the member had no quorum during the last backup, so the cluster may have \
                          newer data; list all members as endpoints, and back up again";
-const UNCHECKED: &str = "the member has yet to compare its start with the vault. If `holdfast vault \
-     check` finds damage, mend it, or run `holdfast backup --take-over`";
 
 type Verdicts = Vec<((i64, i64), Verdict)>;
 
@@ -113,7 +112,7 @@ impl Round<'_> {
     ) -> Result<Outcome, RoundError> {
         let processes = self.processes(taken).await?;
         // A snapshot would replace the state with which the member has to compare its start.
-        if !self.takes_over && self.stays_unchecked(vault).await {
+        if self.stays_unchecked(vault).await {
             return Ok(Outcome::Late { reason: UNCHECKED.to_owned() });
         }
         let outcome = self.continue_or_fork(vault, (taken, &processes), options, alarms).await?;
