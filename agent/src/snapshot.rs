@@ -14,6 +14,7 @@
 //! - Dropping the future at any moment leaves either a complete snapshot or none.
 
 mod admission;
+mod appliance;
 pub(crate) mod audit;
 mod changes;
 mod error;
@@ -74,8 +75,10 @@ pub struct Round<'a> {
     agreement: RefCell<Option<Rc<majority::Agreement>>>,
     /// `--take-over`.
     pub(crate) takes_over: bool,
-    /// Whether a command has asked for it.
-    pub(crate) is_requested: bool,
+    /// Whether `reclaim` has asked for it.
+    pub(crate) is_for_reclaim: bool,
+    /// Whether its `--take-over` stands in for the check of the member's start.
+    confirms_start: Cell<bool>,
     /// Whether it has stored a state that had all which a quorum had confirmed.
     pub(crate) has_stored_confirmed: Cell<bool>,
 }
@@ -136,7 +139,8 @@ impl<'a> Round<'a> {
             state,
             agreement: RefCell::default(),
             takes_over: false,
-            is_requested: false,
+            is_for_reclaim: false,
+            confirms_start: Cell::default(),
             has_stored_confirmed: Cell::default(),
         }
     }
@@ -192,8 +196,8 @@ impl<'a> Round<'a> {
         if left_log.is_none() {
             left_log = self.check_twin(vault).await?;
         }
-        if self.takes_over && self.stays_unchecked(vault).await {
-            self.confirm_start(vault).await;
+        self.confirms_start.set(self.takes_over && self.stays_unchecked(vault).await);
+        if self.confirms_start.get() {
             left_log.get_or_insert("its start cannot be compared with the vault".to_owned());
         }
         // A cluster that was refused is not read again just to be refused again.

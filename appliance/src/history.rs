@@ -20,20 +20,31 @@ const PAUSE: Duration = Duration::from_millis(250);
 pub(crate) async fn check(context: &Context) {
     // It counts only for the process that a person has seen.
     take_confirmation(context);
-    let (mut failing_since, mut last_failure) = (None, String::new());
     loop {
         let is_due = |current: &Current| {
             current.state.record.unchecked.is_some() && context.history.get().is_none()
         };
         context.status.wait_for(is_due).await;
+        let history = tokio::select! {
+            () = until_confirmed(context) => None,
+            history = until_compared(context) => Some(history),
+        };
+        // The take-over's snapshot has more than the member had at its start.
+        let history = history.filter(|_| !take_confirmation(context));
+        // A result counts only for the check in which it was found.
+        if context.status.get().state.record.unchecked.is_some() {
+            context.history.set(history.or(Some(History::Continues(Unproven::default()))));
+            context.wake.notify_one();
+        }
+    }
+}
+
+async fn until_compared(context: &Context) -> History {
+    let (mut failing_since, mut last_failure) = (None, String::new());
+    loop {
         match compare(context, &mut failing_since).await {
             Ok(None) => sleep(PAUSE).await,
-            // A result counts only for the check in which it was found.
-            Ok(_) if context.status.get().state.record.unchecked.is_none() => {}
-            Ok(history) => {
-                context.history.set(history);
-                context.wake.notify_one();
-            }
+            Ok(Some(history)) => return history,
             Err(error) => {
                 let error = describe(&error);
                 if error != last_failure {
@@ -46,7 +57,14 @@ pub(crate) async fn check(context: &Context) {
     }
 }
 
-/// Whether `backup --take-over` has said that this member's data is the right one.
+/// Also ends if other members have checked the start.
+async fn until_confirmed(context: &Context) {
+    while context.status.get().state.record.unchecked.is_some() && !take_confirmation(context) {
+        sleep(PAUSE).await;
+    }
+}
+
+/// Whether `backup --take-over` has begun a timeline with this member's data.
 fn take_confirmation(context: &Context) -> bool {
     std::fs::remove_file(context.settings.agent.state_directory.join(RUN_TAKE_OVER_FILE)).is_ok()
 }
@@ -60,9 +78,6 @@ async fn compare(
     let since = failing_since.take();
     if context.status.state().await.server != Server::Serving {
         return Ok(None);
-    }
-    if take_confirmation(context) {
-        return Ok(Some(History::Continues(Unproven::default())));
     }
     let mut backups = Backups::open(&context.settings).await?;
     let vault = backups.readable_state().await?;

@@ -7,7 +7,7 @@ use super::{now_ms, runtime};
 use anyhow::{Context, anyhow};
 use clap::Args;
 use holdfast_agent::care::reclaim::{Backup, Error, Plan, Reclaim};
-use holdfast_agent::daemon::run::once;
+use holdfast_agent::daemon::run::once_for_reclaim;
 use holdfast_agent::report::state::Lock;
 use holdfast_agent::snapshot::RoundReport;
 use holdfast_agent::{Config, Outcome, Parts, vaults};
@@ -72,7 +72,7 @@ pub(crate) fn run(arguments: &ReclaimArguments) -> anyhow::Result<ExitCode> {
 
 async fn round(config: &Config) -> Result<RoundReport, Error> {
     let (_never, signals) = tokio::sync::mpsc::channel(1);
-    match once(config.clone(), Parts::new(connect()), signals).await? {
+    match once_for_reclaim(config.clone(), Parts::new(connect()), signals).await? {
         Outcome::Round(report) => Ok(*report),
         Outcome::Stopped => Err("the backup was stopped".into()),
     }

@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import signal
+import subprocess
 from pathlib import Path
 
 from members import Cluster, Member, children, start, stop, wait_for, wipe
@@ -160,6 +161,28 @@ def take_over_beside_a_lost_log() -> None:
     only.retries("get", "later")
 
 
+def take_over_that_fails() -> None:
+    only, _ = damage_end_of_log(does_compact=False, is_lost=True)
+    commits = max(only.cluster.vault.glob("c/*/commit/*"))
+    subprocess.run(["mount", "--bind", "-o", "ro", commits, commits], check=True)
+    only.refuses("ead-only", "backup", "--take-over")
+    subprocess.run(["umount", "--lazy", commits], check=True)
+    only.refuses("yet to compare its start", "backup")
+    assert not only.is_checked() and only.log.read_text().count("Took over") == 2
+
+
+def backup_beside_a_stopped_member() -> None:
+    cluster = Cluster(3)
+    gone, *_ = cluster.begin()
+    cluster.sections = {"etcd": {"endpoints": [f"http://{one.host}:2379" for one in cluster.members]}}
+    stop(gone)
+    gone.start()
+    all_ready(gone)
+    gone.retries("member", "leave")
+    gone.says("has left")
+    assert "taken from" in gone.must("backup")
+
+
 def old_volume_after_the_log_was_switched_off() -> None:
     cluster = Cluster(1)
     (only,) = cluster.begin()
@@ -304,4 +327,5 @@ OLD_DATA = [old_volumes, old_volumes_and_a_late_store, old_volumes_that_compact_
             twin_of_an_idle_cluster, restart_beside_a_spool, old_volume_and_a_damaged_commit,
             damaged_commits_that_hide_a_write, damaged_log_that_hides_a_write,
             take_over_beside_a_lost_log, unreadable_record_vouches_for_no_start,
-            old_volume_after_the_log_was_switched_off]
+            old_volume_after_the_log_was_switched_off, take_over_that_fails,
+            backup_beside_a_stopped_member]

@@ -63,6 +63,8 @@ pub struct Worker {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RoundRequest {
     Plain,
+    /// It frees a full cluster, also one that cannot be told from a copy.
+    Reclaim,
     /// The cluster's history becomes the vault's newest, whoever else writes there.
     TakeOver,
 }

@@ -15,7 +15,7 @@ use crate::config::CareConfig;
 use crate::context::Context;
 use crate::daemon::background::Background;
 use crate::daemon::cycle::{Action, Cycle, Ending, Event, Job};
-use crate::daemon::socket::{self, Answer, Listener, PendingRequest, Request};
+use crate::daemon::socket::{self, Answer, Listener, Message, PendingRequest, Request};
 use crate::daemon::summary::RoundSummary;
 use crate::log::{LogLink, Place, Role};
 use crate::report::health::is_overdue;
@@ -105,7 +105,7 @@ enum Wakeup {
     Timer,
     /// `None`: the thread panicked.
     Job(Option<Ended>),
-    Request(PendingRequest),
+    Request(PendingRequest<Message>),
     Signal,
     Hangup,
     Examined(Box<Option<Accepted>>),
@@ -269,7 +269,7 @@ impl Daemon {
     async fn next_event(
         &mut self,
         signals: &mut Signals,
-        requests: &mut mpsc::Receiver<PendingRequest>,
+        requests: &mut mpsc::Receiver<PendingRequest<Message>>,
         watchdog: Option<Duration>,
     ) -> Event {
         if watchdog.is_some() {
@@ -318,12 +318,16 @@ impl Daemon {
         if is_ending { Event::Wake } else { Event::Terminate }
     }
 
-    fn handle_request(&mut self, request: PendingRequest) -> Event {
-        let PendingRequest { request, answer } = request;
+    fn handle_request(&mut self, request: PendingRequest<Message>) -> Event {
+        let PendingRequest { request: Message { request, is_for_reclaim }, answer } = request;
         let ours = &self.context.config.vault.url;
         let (reply, event) = match request {
             Request::Round { vault, take_over } if vault == *ours => {
-                let request = if take_over { RoundRequest::TakeOver } else { RoundRequest::Plain };
+                let request = match (take_over, is_for_reclaim) {
+                    (true, _) => RoundRequest::TakeOver,
+                    (false, true) => RoundRequest::Reclaim,
+                    (false, false) => RoundRequest::Plain,
+                };
                 self.queued.push((request, answer));
                 return Event::RoundRequested;
             }

@@ -1,6 +1,7 @@
 //! Runs `reclaim` by `care.reclaim` and `care.onNoSpace`. A failure is a finding of its own.
 
-use super::socket::{self, Answer, Request};
+use super::jobs::RoundRequest;
+use super::socket::{self, Answer, Message, SOCKET};
 use crate::care::reclaim::{Backup, Error, Reclaim};
 use crate::care::{Inspector, Pressure};
 use crate::config::CareConfig;
@@ -108,8 +109,9 @@ async fn run(context: &Context, care: &CareConfig, pressure: Pressure) -> Result
     let vault =
         context.open_vault().await.map_err(|error| format!("it needs a backup first: {error}"))?;
     // A copy that has freed itself would get the log. But `holdfast run` must not stay full.
+    let is_appliance = vault.head().claim.is_some();
     if pressure == Pressure::NoSpace
-        && vault.head().claim.is_none()
+        && !is_appliance
         && copy::is_possible(context, &survey::connect(&config.etcd)?, &vault).await?
     {
         return Err(copy::MAY_BE_COPY.into());
@@ -123,8 +125,9 @@ async fn run(context: &Context, care: &CareConfig, pressure: Pressure) -> Result
         return Err(risk.clone().into());
     }
     let round = async {
-        let request = Request::Round { vault: config.vault.url.clone(), take_over: false };
-        match socket::ask(&config.state_directory, &request).await? {
+        let request = if is_appliance { RoundRequest::Reclaim } else { RoundRequest::Plain };
+        let message = Message::round(config.vault.url.clone(), request);
+        match socket::ask_at(&config.state_directory, SOCKET, &message).await? {
             Answer::Round(summary) => Ok((*summary).into()),
             Answer::Failed(reason) | Answer::Refused(reason) => Err(reason.into()),
             _ => Err("the agent took no backup".into()),

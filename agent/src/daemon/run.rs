@@ -7,7 +7,8 @@ use crate::daemon::cycle::{Cycle, Ending, Job, Settings};
 use crate::daemon::drill::{Drill, SandboxDrill};
 use crate::daemon::main_loop::{Daemon, Signals};
 use crate::daemon::reload::{self, Accepted, Reload};
-use crate::daemon::socket::{self, Answer, AskError, Request};
+use crate::daemon::socket::{self, Answer, AskError, Message};
+use crate::etcd::survey;
 use crate::report::hooks;
 use crate::report::http::{self, ListenError};
 use crate::report::metrics::Metrics;
@@ -20,7 +21,6 @@ use crate::vaults::{self, ConnectKms};
 use holdfast_policies::health;
 use jiff::Timestamp;
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -213,17 +213,45 @@ pub async fn once(
     run_once(config, parts, terminate, RoundRequest::Plain).await
 }
 
+/// The same as the backup of `holdfast reclaim`.
+///
+/// # Errors
+/// As [`once`].
+#[doc(hidden)]
+pub async fn once_for_reclaim(
+    config: Config,
+    parts: Parts,
+    terminate: mpsc::Receiver<()>,
+) -> Result<Outcome, AgentError> {
+    run_once(config, parts, terminate, RoundRequest::Reclaim).await
+}
+
 /// Under `holdfast run`, only the member's own agent knows whether its data may be an old one.
-async fn wait_for_agent_of_member(directory: &Path) -> Result<(), AgentError> {
+/// Without that agent, a backup needs an endpoint that is not such a member's.
+#[holdfast_vault::boxed(?Send)]
+async fn wait_for_agent_of_member(config: &Config) -> Result<(), AgentError> {
+    let directory = &config.state_directory;
     let answers = async |name| socket::connect(directory, name).await.is_ok();
     let waiting = async {
         while answers(socket::MEMBER_SOCKET).await && !answers(socket::SOCKET).await {
             tokio::time::sleep(AGENT_START_TIMEOUT / 100).await;
         }
     };
+    if tokio::time::timeout(AGENT_START_TIMEOUT, waiting).await.is_ok() {
+        return Ok(());
+    }
+    // The member is asked last, because it may start meanwhile.
+    let status = serde_json::json!({ "ask": "status" });
+    if let Ok(client) = survey::connect(&config.etcd)
+        && client.serving().await.is_ok()
+        && let Ok(Answer::Member(member)) =
+            socket::ask_at(directory, socket::MEMBER_SOCKET, &status).await
+        && member["is_unchecked"] == false
+    {
+        return Ok(());
+    }
     let reason = "it starts only when its member serves; see `holdfast member status`";
-    let waited = tokio::time::timeout(AGENT_START_TIMEOUT, waiting).await;
-    waited.map_err(|_| AgentError::Refused(reason.to_owned()))
+    Err(AgentError::Refused(reason.to_owned()))
 }
 
 #[holdfast_vault::boxed(?Send)]
@@ -235,12 +263,12 @@ async fn run_once(
 ) -> Result<Outcome, AgentError> {
     let (metrics, _) = Metrics::new();
     let (directory, vault) = (config.state_directory.clone(), config.vault.url.clone());
-    wait_for_agent_of_member(&directory).await?;
+    wait_for_agent_of_member(&config).await?;
     let lock = match Lock::take(&directory) {
         Err(error @ StateError::Locked { .. }) => {
             tracing::info!("An agent already uses this state directory; asking it for a backup.");
-            let request = Request::Round { vault, take_over: request == RoundRequest::TakeOver };
-            let asking = socket::ask(&directory, &request);
+            let message = Message::round(vault, request);
+            let asking = socket::ask_at(&directory, socket::SOCKET, &message);
             return tokio::select! {
                 answer = asking => outcome_of(answer, error),
                 Some(()) = terminate.recv() => Err(AgentError::Interrupted(Job::Round)),

@@ -21,6 +21,7 @@ pub use client::{AskError, ask, ask_at, notify_of_findings};
 pub use server::{Listener, PendingRequest, SocketError, serve};
 
 use crate::daemon::checks::{CheckRequest, Report};
+use crate::daemon::jobs::RoundRequest;
 use crate::daemon::summary::RoundSummary;
 use holdfast_api::client::MOST_SOCKET_PATH_BYTES;
 use serde::{Deserialize, Serialize};
@@ -67,6 +68,24 @@ pub enum Request {
     },
     /// Check the configuration file as it is now, without putting it in force.
     Check(CheckRequest),
+}
+
+/// A request as it is sent. An agent of an earlier release ignores what this adds.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Message {
+    #[serde(flatten)]
+    pub(super) request: Request,
+    #[serde(default, rename = "forReclaim", skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_for_reclaim: bool,
+}
+
+impl Message {
+    pub(super) fn round(vault: String, request: RoundRequest) -> Message {
+        Message {
+            request: Request::Round { vault, take_over: request == RoundRequest::TakeOver },
+            is_for_reclaim: request == RoundRequest::Reclaim,
+        }
+    }
 }
 
 /// An answer.

@@ -30,6 +30,8 @@ pub struct HistoryEnd {
     written: Vec<Vec<u8>>,
     /// The last keys that were deleted, each with a revision at which it existed.
     deleted: Vec<(Vec<u8>, i64)>,
+    /// The newest snapshot, while it is later than this end of the log.
+    pub(super) snapshot: Option<Box<HistoryEnd>>,
 }
 
 /// What a member says about a history.
@@ -53,18 +55,18 @@ impl std::fmt::Debug for HistoryEnd {
 
 impl HistoryEnd {
     /// The end of the newest lineage's log with its last object, or else that of the newest
-    /// snapshot.
+    /// snapshot. A member must also have a snapshot that is later than the log.
     pub async fn of(
         vault: &Vault,
         log: &Log,
     ) -> Result<(HistoryEnd, Option<Arc<LogSummary>>), SnapshotError> {
         let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
-        HistoryEnd::after(vault, log.end(&latest.lineage_id, MARKS.into()).await?).await
-    }
-
-    /// The end of the newest snapshot.
-    pub(super) async fn of_snapshot(vault: &Vault) -> Result<HistoryEnd, SnapshotError> {
-        Ok(HistoryEnd::after(vault, None).await?.0)
+        let logged = log.end(&latest.lineage_id, MARKS.into()).await?;
+        let (mut end, last) = HistoryEnd::after(vault, logged).await?;
+        if end.revision < latest.revision {
+            end.snapshot = Some(Box::new(HistoryEnd::after(vault, None).await?.0));
+        }
+        Ok((end, last))
     }
 
     async fn after(
@@ -98,6 +100,7 @@ impl HistoryEnd {
             self.revision = revision;
             self.last_record.clear();
             self.written.clear();
+            self.snapshot.take_if(|snapshot| snapshot.revision <= revision);
         }
     }
 
@@ -125,13 +128,28 @@ impl HistoryEnd {
 
     /// Goes on at `revision`, after records that are not known.
     pub(crate) fn skip_to(&mut self, revision: i64) {
-        *self = HistoryEnd { revision, cluster_id: self.cluster_id, ..HistoryEnd::default() };
+        let snapshot = self.snapshot.take().filter(|snapshot| snapshot.revision >= revision);
+        *self = HistoryEnd { revision, cluster_id: self.cluster_id, snapshot, ..Self::default() };
     }
 
     /// Asks a member, which needs a quorum for that. An unknown relation does not stop the log.
     pub async fn ask(&self, member: &Member) -> Result<Continuity, ClientError> {
         let header = member.linearizable_header().await?;
         let compact_revision = compact_revision(member, -1, header.revision).await?;
+        for end in [Some(self), self.snapshot.as_deref()].into_iter().flatten() {
+            if let Some(reason) = end.difference(member, &header, compact_revision).await? {
+                return Ok(Continuity::Differs(reason));
+            }
+        }
+        Ok(Continuity::Continues { header, compact_revision })
+    }
+
+    async fn difference(
+        &self,
+        member: &Member,
+        header: &ResponseHeader,
+        compact_revision: i64,
+    ) -> Result<Option<String>, ClientError> {
         let at = self.revision.min(header.revision).max(compact_revision);
         let found = versions(member, &self.last_records, at).await?;
         let (mut evidence, _) = self.last_records.evidence(self.revision, at, &found);
@@ -147,10 +165,8 @@ impl HistoryEnd {
             }
         }
         Ok(match history::compare(&evidence) {
-            (Relation::Same | Relation::Unknown, _) => {
-                Continuity::Continues { header, compact_revision }
-            }
-            (_, reason) => Continuity::Differs(reason),
+            (Relation::Same | Relation::Unknown, _) => None,
+            (_, reason) => Some(reason),
         })
     }
 }

@@ -69,10 +69,8 @@ impl VaultEnd {
         let log = Log::list_ends(vault.chain()).await?;
         let (mut records, last) = HistoryEnd::of(vault, &log).await?;
         let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
-        let is_overtaken = records.revision < latest.revision;
-        if is_overtaken {
-            records = HistoryEnd::of_snapshot(vault).await?;
-        }
+        let is_overtaken = records.snapshot.is_some();
+        let records = records.snapshot.take().map_or(records, |snapshot| *snapshot);
         let mut runs = log.runs().iter().filter(|run| run.listed.lineage_id == latest.lineage_id);
         let stored = runs.rfind(|run| !run.numbers.is_empty());
         let stored = stored.map(|run| (run.epoch(), run.numbers.end - 1));

@@ -2,7 +2,7 @@
 //! write, but their processes have started at different times.
 //!
 //! A cluster whose members have all restarted, or have no `/metrics`, looks like a copy too. So
-//! this refusal is not kept, and does not hold for a person's backup or `reclaim`.
+//! this refusal is not kept, and does not hold for the command `reclaim`.
 
 use super::rival;
 use crate::context::Context;
@@ -13,7 +13,7 @@ use holdfast_vault::care::Report;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::{Vault, status};
 
-/// Why an agent writes neither the log nor scheduled snapshots.
+/// Why an agent writes neither the log nor snapshots.
 pub(crate) const MAY_BE_COPY: &str = "etcd has the alarm NOSPACE, and its /metrics show none of \
      the processes that the last writer of the log has seen, so one of two clusters may be a copy. \
      Stop the agent of any rehearsal. In the right cluster, run `holdfast reclaim`, or else \

@@ -3,7 +3,6 @@
 use super::recognition::Recognition;
 use super::take::{Content, Target};
 use super::{MemberSnapshot, Round, RoundError};
-use crate::config::{RUN_TAKE_OVER_FILE, is_start_unchecked};
 use crate::etcd::member::{Candidate, MemberStatus, NoMember};
 use crate::log::rival::{self, Rule, Twin};
 use crate::log::{Role, copy};
@@ -15,10 +14,9 @@ use holdfast_policies::history::{self, Admission, Doubts};
 use holdfast_restore::evidence::is_refused;
 use holdfast_vault::Vault;
 use holdfast_vault::snapshot::{IfSuspect, Outcome, SnapshotOptions};
-use std::time::Duration;
 
-/// How long a backup waits for the member to check its start.
-const START_CHECK_TIMEOUT: Duration = Duration::from_secs(20);
+/// How the alarm about a cluster without most of its keys begins.
+const LOST_DATA: &str = "it is not known whether etcd has lost its data";
 
 fn postponed(endpoint: String, reason: String) -> RoundError {
     NoMember::NoneUsable(vec![Candidate { endpoint, reason, usable: false }]).into()
@@ -49,48 +47,6 @@ impl Round<'_> {
             None if matches!(rule, Rule::Begin | Rule::Confirm) => Ok(rule == Rule::Confirm),
             None => self.check_copy(vault).await.map(|_| false),
         }
-    }
-
-    /// Under `holdfast run`, only a recovery or a person begins a lineage.
-    pub(super) fn check_claim(
-        &self,
-        vault: &Vault,
-        status: &MemberStatus,
-        reason: &str,
-    ) -> Result<(), RoundError> {
-        match vault.head().claim.as_ref().filter(|_| !self.takes_over) {
-            None => Ok(()),
-            Some(claim) if claim.etcd_cluster_id != status.cluster_id => {
-                Err(RoundError::Claimed(claim.installation.clone()))
-            }
-            Some(_) => {
-                self.context.shared.lock().state.unrelated = Some(mark(vault, status));
-                let reason = format!("{reason}, and no recovery of `holdfast run` explains that");
-                Err(RoundError::Unrelated { reason })
-            }
-        }
-    }
-
-    /// Under `holdfast run`: whether the member fails to compare its start with the vault.
-    pub(super) async fn stays_unchecked(&self, vault: &Vault) -> bool {
-        let checked = async {
-            while vault.relief_of().is_none() && is_start_unchecked() {
-                tokio::time::sleep(START_CHECK_TIMEOUT / 100).await;
-            }
-        };
-        tokio::time::timeout(START_CHECK_TIMEOUT, checked).await.is_err()
-    }
-
-    /// For `--take-over`: lets the member count as checked. That must come before the snapshot,
-    /// which has more than the member had at its start.
-    pub(super) async fn confirm_start(&self, vault: &Vault) {
-        let path = self.config.state_directory.join(RUN_TAKE_OVER_FILE);
-        match std::fs::write(&path, "") {
-            Ok(()) => _ = self.stays_unchecked(vault).await,
-            Err(error) => tracing::error!(%error, "Cannot tell the member of the take-over."),
-        }
-        // The member has usually removed it.
-        let _ = std::fs::remove_file(&path);
     }
 
     /// Whether the log's writer is an agent of this cluster that may follow an outvoted member.
@@ -143,11 +99,11 @@ impl Round<'_> {
         }
     }
 
-    /// While the log's writer is silent: fails a scheduled backup of a full cluster that may be a
+    /// While the log's writer is silent: fails a backup of a full cluster that may be a
     /// copy. With `--take-over`, gives the reason for a new lineage instead.
     #[holdfast_vault::boxed(?Send)]
     async fn check_copy(&self, vault: &mut Vault) -> Result<Option<String>, RoundError> {
-        if self.is_requested && !self.takes_over {
+        if self.is_for_reclaim {
             return Ok(None);
         }
         let Target { client, choice, .. } = self.choose().await?;
@@ -228,9 +184,9 @@ impl Round<'_> {
         options: &SnapshotOptions,
         alarms: &mut Vec<Alarm>,
     ) -> Result<Outcome, RoundError> {
-        // The revision log has seen the keys go, and an alarm may have kept the base already.
+        // The revision log has seen the keys go, or the whole vault has shown the loss already.
         let is_explained = matches!(taken.content, Content::Log(_))
-            || alarms.iter().any(|alarm| alarm.id == AlarmId::SnapshotFinding);
+            || alarms.iter().any(|alarm| alarm.text.starts_with(LOST_DATA));
         if !is_explained {
             let wary = SnapshotOptions { if_suspect: IfSuspect::Stop, ..options.clone() };
             let outcome = vault.snapshot(taken.content.source(), &wary).await?;
@@ -247,15 +203,16 @@ impl Round<'_> {
         alarms: &mut Vec<Alarm>,
     ) -> Result<(), RoundError> {
         let text = format!(
-            "it is not known whether etcd has lost its data: it has fewer than half of the keys of \
-             revision {revision}, and has compacted its history. If that is not intended, restore \
-             that revision; snapshot {number} is kept"
+            "{LOST_DATA}: it has fewer than half of the keys of revision {revision}, and has \
+             compacted its history. If that is not intended, restore that revision; snapshot \
+             {number} is kept"
         );
         self.keep_and_raise(vault, number, text, alarms).await
     }
 
     /// Keeps the snapshot from before a possible loss of data, and raises an alarm. Both must
-    /// outlast a crash: once the new snapshot is committed, no round finds the loss again.
+    /// outlast a crash: once the new snapshot is committed, no round finds the loss again. A later
+    /// suspicion of a round is the graver one, and replaces the earlier.
     pub(super) async fn keep_and_raise(
         &self,
         vault: &mut Vault,
@@ -265,7 +222,11 @@ impl Round<'_> {
     ) -> Result<(), RoundError> {
         let kept_ms = millis(self.context.known_policy(vault.chain()).lineages());
         let until_ms = self.now_ms.saturating_add(kept_ms);
-        vault.hold(number, Vault::SUSPECTED_LOSS, until_ms).await?;
+        let mut holds = vault.head().holds.iter();
+        if !holds.any(|hold| (hold.snapshot, hold.expires_ms) == (number, until_ms)) {
+            vault.hold(number, Vault::SUSPECTED_LOSS, until_ms).await?;
+        }
+        alarms.retain(|alarm| alarm.id != AlarmId::SnapshotFinding);
         alarms.push(Alarm::new(AlarmId::SnapshotFinding, &text));
         self.keep_suspicion(text);
         Ok(())

@@ -112,7 +112,7 @@ impl Round<'_> {
     ) -> Result<Outcome, RoundError> {
         let processes = self.processes(taken).await?;
         // A snapshot would replace the state with which the member has to compare its start.
-        if self.stays_unchecked(vault).await {
+        if !self.confirms_start.get() && self.stays_unchecked(vault).await {
             return Ok(Outcome::Late { reason: UNCHECKED.to_owned() });
         }
         let outcome = self.continue_or_fork(vault, (taken, &processes), options, alarms).await?;
@@ -193,7 +193,11 @@ impl Round<'_> {
         alarms.push(Alarm::new(AlarmId::NewLineage, text));
         let options =
             SnapshotOptions { new_lineage: Some(reason), is_confirmed, ..options.clone() };
-        Ok(vault.snapshot(taken.content.source(), &options).await?)
+        let outcome = vault.snapshot(taken.content.source(), &options).await?;
+        if self.confirms_start.get() && matches!(outcome, Outcome::Committed(_)) {
+            self.confirm_start(vault).await;
+        }
+        Ok(outcome)
     }
 
     /// Asks the other members about the contested records.

@@ -286,7 +286,7 @@ async fn an_emptied_cluster_stays_refused_however_long_it_runs() {
 async fn a_compaction_lets_no_emptied_cluster_pass_an_agent_without_a_state() {
     for (is_seen_early, has_old_key, words) in [
         (true, false, "refused before"),
-        (false, false, "whether etcd has lost"),
+        (false, false, "whether etcd has lost its data"),
         (false, true, "it has another history"),
     ] {
         let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
@@ -324,7 +324,7 @@ async fn equal_first_keys_and_a_compaction_hide_no_loss_of_what_only_the_log_has
     put_each(&etcd, &["first", "gone"]).await;
     write(&etcd.client(), [delete("gone")]).await;
     contents::compact(&etcd.client(), put_each(&etcd, &["alive"; 30]).await).await.unwrap();
-    Agent::start(&site, &[]).logged("whether etcd has lost").await;
+    Agent::start(&site, &[]).logged("whether etcd has lost its data").await;
 }
 
 #[tokio::test]
@@ -450,14 +450,15 @@ async fn a_wiped_cluster_with_as_many_other_keys_does_not_displace_the_last_good
     let keys = |name| (0..30).map(move |at| put(&format!("{name}{at}"), "", 0));
     write(&etcd.client(), keys("old")).await;
     prepare_empty(&site, &etcd).await;
+    // Start times are exact to a second. This one shows the restart, which is a suspicion too.
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
     wipe(&mut etcd, &site).await;
     put_each(&etcd, &["busy"; 30]).await;
     // That key was created in a revision of the vault, which would prove the loss.
     write(&etcd.client(), [delete("busy")]).await;
     contents::compact(&etcd.client(), write(&etcd.client(), keys("new")).await).await.unwrap();
     super::running::configure(&site, "prune: {enabled: false}\n", "");
-    // The rest of the text depends on whether the start time shows the restart.
-    assert!(site.back_up().await.out.contains("whether etcd has lost"));
+    assert!(site.back_up().await.out.contains("whether etcd has lost its data"));
     let vault = super::trust::open(&site, None).await;
     let newest = vault.chain().catalogue().latest().unwrap().number;
     assert_eq!((vault.head().number, vault.head().holds.len()), (newest, 1), "the hold is first");

@@ -86,8 +86,8 @@ impl Worker {
             return Ok(report);
         }
         let takes_over = self.request == Some(RoundRequest::TakeOver);
-        let is_requested = self.request.is_some();
-        if is_requested {
+        let is_for_reclaim = self.request == Some(RoundRequest::Reclaim);
+        if self.request.is_some() {
             self.keyless.earlier.expire();
         }
         let listing = self.list_relief_chains(now_ms).await;
@@ -96,7 +96,7 @@ impl Worker {
         let vault = vault.as_mut().expect("the vault was opened above");
         let mut round = Round::new(context, link, checksums, state, now_ms);
         round.takes_over = takes_over;
-        round.is_requested = is_requested;
+        round.is_for_reclaim = is_for_reclaim;
         let lineage = vault.head().lineage.clone();
         let mut report = run_or_store_waiting(&round, vault, keyless.waiting.as_ref()).await?;
         // A take-over that has begun a lineage, as after a recovery, answers no second question.

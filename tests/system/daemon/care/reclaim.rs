@@ -82,6 +82,26 @@ async fn nothing_is_compacted_for_another_vault_or_without_the_store() {
 }
 
 #[tokio::test]
+async fn a_copy_that_has_only_the_end_of_an_old_log_is_not_the_backed_up_cluster() {
+    let (rig, site, copy) = full_twins().await;
+    let mut own = active(&rig.site).await;
+    own.stored(rig.revision().await).await;
+    own.signal("TERM");
+    own.ended().await;
+    reconfigure(&rig.site, "revisionLog:\n  recoveryPoint: 1s\n", "");
+    write(&rig.etcd().client(), [delete("/app/state/0")]).await;
+    configured(&rig.site, "backup").await;
+    let revision = write(&copy.client(), [delete("first")]).await;
+    assert_eq!(rig.site.snapshots().await.last().unwrap()["revision"], revision);
+    let line = format!("revert first --revision {} --dry-run", revision - 1);
+    let reverted = configured(&site, &line).await;
+    let line = format!("reclaim --yes --endpoints {}", copy.endpoint());
+    for done in [reverted, configured(&rig.site, &line).await] {
+        assert!(done.err.contains("another cluster"), "{}{}", done.out, done.err);
+    }
+}
+
+#[tokio::test]
 async fn the_log_goes_on_during_nospace_with_one_writer() {
     let rig = Rig::start(holdfast_peers::any_etcd(), 1, "").await;
     let (client, neighbour) = (rig.etcd().client(), rig.site.neighbour());
@@ -222,15 +242,24 @@ async fn beside_a_stopped_agent(twin: Twin) {
     if twin == Twin::WithoutLog {
         reconfigure(&site, "revisionLog:\n  recoveryPoint: 1s\n", "");
     }
+    // As a timer would, without an agent and with one.
+    let is_refused = async || {
+        let done = configured(&site, "backup").await;
+        assert!(!done.succeeded, "{}", done.out);
+    };
+    is_refused().await;
     let mut other = Agent::start(&site, &[]);
-    if twin == Twin::Ahead {
-        other.says(503, "may be a copy").await;
+    match twin {
+        Twin::Ahead | Twin::WithoutMetrics => other.says(503, "may be a copy").await,
+        Twin::Behind => other.says(503, "does not continue the revision log").await,
+        Twin::WithoutLog => {}
     }
     // The later attempts come after it has written its own status.
     let attempt = if twin == Twin::Behind { "may be a copy" } else { "Cannot reclaim space." };
     other.wait("three attempts", |other| other.log().matches(attempt).count() > 2).await;
     assert!(copy.ctl(&["alarm", "list"]).contains("NOSPACE"));
-    assert_ne!(other.metric(ACTIVE), Some(1.0));
+    is_refused().await;
+    assert_eq!(other.metric(ACTIVE), (twin != Twin::WithoutLog).then_some(0.0));
     assert_eq!(rig.site.snapshots().await.len(), snapshots);
     assert_eq!(configured(&rig.site, "get first").await.out, "1");
     let mut own = active(&rig.site).await;
@@ -257,9 +286,15 @@ async fn ends_the_doubt(command: &str) {
     let mut next = Agent::start(&site, &[]);
     next.says(503, "may be a copy").await;
     let done = configured(&site, command).await;
-    assert!(done.out.contains("history differs") || done.succeeded, "{}{}", done.out, done.err);
-    next.stored(write(&rig.etcd().client(), [delete("/app/state/0")]).await).await;
-    site.back_up().await;
+    if command.starts_with("reclaim") {
+        assert!(done.succeeded, "{}", done.err);
+        next.stored(rig.write().await).await;
+    } else {
+        assert!(done.out.contains("history differs"), "{}{}", done.out, done.err);
+        next.stored(write(&rig.etcd().client(), [delete("/app/state/0")]).await).await;
+        // This ends the alarm about the new timeline.
+        site.back_up().await;
+    }
     next.says(200, "ok").await;
 }
 
