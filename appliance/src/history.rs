@@ -127,5 +127,9 @@ async fn compare(
     let mut epochs = backups.vault.head().log_epochs().iter();
     let epoch = epochs.rfind(|epoch| epoch.after_revision < end.revision).map(|epoch| epoch.epoch);
     let revision = if is_compared { 0 } else { end.revision };
-    continues(Unproven { revision, epoch, users, is_auth_enabled }, end.loss)
+    // A sound member may have had that record only in its WAL.
+    let start = own.record.unchecked.unwrap_or_default();
+    let unread = (start.revision < end.revision && !end.has_last_record())
+        .then(|| format!("the records of the vault's revision {} cannot be read", end.revision));
+    continues(Unproven { revision, epoch, users, is_auth_enabled }, end.loss.or(unread))
 }

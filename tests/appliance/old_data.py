@@ -7,7 +7,7 @@ import signal
 import subprocess
 from pathlib import Path
 
-from members import Cluster, Member, children, start, stop, wait_for, wipe
+from members import Cluster, Member, children, holdfast, start, stop, wait_for, wipe
 
 
 def copy(*members: Member) -> None:
@@ -139,6 +139,9 @@ def damage_end_of_log(does_compact: bool, is_lost: bool = False) -> tuple[Member
             written = [only.call("kv/put", key=b"apart") for _ in range(5)]
             assert only.call("kv/compaction", revision=written[-1]["header"]["revision"])
     wait_for("the refusal", lambda: "yet to compare its start" in only.command("backup").stderr)
+    outside = Path("outside.yaml")
+    outside.write_text(json.dumps(json.loads(only.config.read_text()) | {"stateDirectory": "outside"}))
+    assert "Only the agent of a member" in holdfast("backup", "--config", outside).stderr
     assert "may be old" in only.must("member", "status")
     assert not only.is_checked() and only.log.read_text().count("Took over") == 2
     return only, later
@@ -181,6 +184,35 @@ def backup_beside_a_stopped_member() -> None:
     gone.retries("member", "leave")
     gone.says("has left")
     assert "taken from" in gone.must("backup")
+
+
+def damaged_snapshot_stops_no_member() -> None:
+    """Its start has less than the vault, as if the last write had been only in its WAL."""
+    cluster = Cluster(1)
+    cluster.sections = {"revisionLog": None}
+    (only,) = cluster.members
+    only.start()
+    wait_for("a write", lambda: only.call("kv/put", key=b"first"))
+    only.retries("backup")
+    copy(only)
+    only.start()
+    earlier = set(cluster.vault.glob("c/*/seg/**/*"))
+    wait_for("a write", lambda: only.call("kv/put", key=b"last"))
+    only.retries("backup")
+    set_back(only)
+    paths = set(cluster.vault.glob("c/*/seg/**/*")) - earlier
+    later = {path: path.read_bytes() for path in paths if path.is_file()}
+    for path, content in later.items():
+        path.write_bytes(bytes(len(content)))
+    with cluster.store_away():
+        only.start()
+        all_ready(only)
+        assert only.call("kv/put", key=b"apart")
+    wait_for("the doubt", lambda: "revision 3 cannot be read" in only.log.read_text())
+    assert only.is_ready() and not only.is_checked()
+    for path, content in later.items():
+        path.write_bytes(content)
+    only.says("another history")
 
 
 def old_volume_after_the_log_was_switched_off() -> None:
@@ -328,4 +360,4 @@ OLD_DATA = [old_volumes, old_volumes_and_a_late_store, old_volumes_that_compact_
             damaged_commits_that_hide_a_write, damaged_log_that_hides_a_write,
             take_over_beside_a_lost_log, unreadable_record_vouches_for_no_start,
             old_volume_after_the_log_was_switched_off, take_over_that_fails,
-            backup_beside_a_stopped_member]
+            backup_beside_a_stopped_member, damaged_snapshot_stops_no_member]

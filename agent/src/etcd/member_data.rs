@@ -87,7 +87,13 @@ impl VaultEnd {
 
     /// Whether a member that has compacted this far can show that it has the last record.
     pub fn is_comparable(&self, compact_revision: i64) -> bool {
-        compact_revision <= self.revision && !self.records.digest().is_empty()
+        compact_revision <= self.revision && self.has_last_record()
+    }
+
+    /// False if damage hides it, for example.
+    #[doc(hidden)]
+    pub fn has_last_record(&self) -> bool {
+        !self.records.digest().is_empty()
     }
 
     /// Whether a member has these last records.

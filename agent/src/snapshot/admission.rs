@@ -18,7 +18,7 @@ use holdfast_vault::snapshot::{IfSuspect, Outcome, SnapshotOptions};
 /// How the alarm about a cluster without most of its keys begins.
 const LOST_DATA: &str = "it is not known whether etcd has lost its data";
 
-fn postponed(endpoint: String, reason: String) -> RoundError {
+pub(super) fn postponed(endpoint: String, reason: String) -> RoundError {
     NoMember::NoneUsable(vec![Candidate { endpoint, reason, usable: false }]).into()
 }
 
@@ -220,6 +220,7 @@ impl Round<'_> {
         text: String,
         alarms: &mut Vec<Alarm>,
     ) -> Result<(), RoundError> {
+        self.check_doubt(vault, "it is not known whether etcd has lost writes")?;
         let kept_ms = millis(self.context.known_policy(vault.chain()).lineages());
         let until_ms = self.now_ms.saturating_add(kept_ms);
         let mut holds = vault.head().holds.iter();

@@ -62,6 +62,7 @@ impl Round<'_> {
             (Compared::Differs(reason), _) => return Ok(Some(reason)),
             _ if self.takes_over => return Ok(None),
             (Compared::Unreadable(reason), _) => {
+                self.check_doubt(vault, &format!("etcd cannot be compared: {reason}"))?;
                 self.keep_suspicion(format!(
                     "it is not known whether etcd has lost writes: it may have restarted, has \
                      compacted revision {end}, and cannot be compared with the vault: {reason}. \

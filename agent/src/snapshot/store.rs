@@ -115,6 +115,7 @@ impl Round<'_> {
         if !self.confirms_start.get() && self.stays_unchecked(vault).await {
             return Ok(Outcome::Late { reason: UNCHECKED.to_owned() });
         }
+        self.check_end_of_log(vault).await?;
         let outcome = self.continue_or_fork(vault, (taken, &processes), options, alarms).await?;
         if !matches!(outcome, Outcome::Late { .. }) {
             self.note_processes(&processes);
