@@ -1,6 +1,7 @@
 //! Text and private temporary files. Nothing here knows a snapshot.
 
 mod compat;
+pub(crate) mod label;
 pub mod note;
 pub(crate) mod origin;
 pub(crate) mod sandbox;

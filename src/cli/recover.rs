@@ -499,10 +499,15 @@ impl Run<'_> {
 /// What the agent of a recovered node gets from this command.
 fn supply(place: &VaultPlace) -> anyhow::Result<Supply> {
     let keys = place.key_file.as_ref().filter(|path| path.is_file()).map(std::fs::read);
+    let stores = match &place.configured {
+        Some(config) => super::setup::stores_of(config),
+        None => vec![place.place.address.clone()],
+    };
+    let environment = place.place.credentials.environment().without_home(&stores);
     Ok(Supply {
         address: Some(place.place.address.clone()).filter(|_| !place.is_past()),
         keys: keys.transpose()?.map(secret),
-        credentials: secret(place.place.credentials.environment().as_file().as_bytes()),
+        credentials: secret(environment.as_file().as_bytes()),
     })
 }
 

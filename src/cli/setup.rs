@@ -6,6 +6,8 @@
 mod sheet;
 mod variables;
 
+pub(super) use variables::stores_of;
+
 use super::access::{CredentialsArgument, DEFAULT_CONFIG, connect, given};
 use super::{creation, now_ms, random_token, runtime};
 use anyhow::{Context, anyhow, bail, ensure};

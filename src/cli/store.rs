@@ -7,7 +7,6 @@ use holdfast_agent::config::credentials::Credentials;
 use holdfast_vault::store::doctor::{self, DoctorReport, Purpose, Verdict};
 use holdfast_vault::{Store, StoreOptions};
 use std::ffi::OsString;
-use std::path::Path;
 use std::process::ExitCode;
 
 /// Commands for an object store.
@@ -56,7 +55,8 @@ pub(crate) fn run(command: StoreCommand) -> anyhow::Result<ExitCode> {
     let StoreCommand::Doctor(arguments) = command;
     let options = StoreOptions { create: true, ..StoreOptions::default() };
     let address = super::access::given(&arguments.url)?;
-    let usual = Path::new(DEFAULT_CONFIG).parent().map(Credentials::beside).unwrap_or_default();
+    let config = super::target::path_in("HOLDFAST_CONFIG").unwrap_or_else(|| DEFAULT_CONFIG.into());
+    let usual = config.parent().map(Credentials::beside).unwrap_or_default();
     let store = Store::at(&address, &arguments.credentials.or(usual)?.environment(), options)?;
     let token = super::random_token()?;
     let now = super::now_ms();

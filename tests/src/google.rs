@@ -1,7 +1,8 @@
 //! A server for one bucket that follows the documentation of Google Cloud Storage's XML API, and
-//! fails on demand. It checks no credentials. No emulator completes object_store's puts.
+//! fails on demand. It checks credentials on demand too. No emulator completes object_store's puts.
 
 mod bucket;
+mod token;
 
 use crate::objects::Random;
 use bucket::{Bucket, failure};
@@ -47,6 +48,7 @@ struct State {
     faults: Faults,
     random: Random,
     delayed: Option<Request<Bytes>>,
+    account: Option<token::Account>,
 }
 
 /// A running server. It ends with the test's runtime.
@@ -69,6 +71,7 @@ impl Google {
             faults: Faults::default(),
             random: Random::new(seed),
             delayed: None,
+            account: None,
         };
         let google = Google { endpoint, state: Arc::new(Mutex::new(state)) };
         let server = google.clone();
@@ -94,6 +97,11 @@ impl Google {
             ("GOOGLE_BASE_URL", self.endpoint.clone()),
             ("GOOGLE_SERVICE_ACCOUNT_KEY", account.to_owned()),
         ]
+    }
+
+    /// From now on, only a new service account may call. Gives the text of its key file.
+    pub fn demand_new_account(&self) -> String {
+        self.lock().account.insert(token::Account::new()).key_file()
     }
 
     /// Applies to the calls from now on.
@@ -137,6 +145,9 @@ impl Google {
 
 impl State {
     fn answer(&mut self, request: Request<Bytes>) -> Option<Response<Bytes>> {
+        if self.account.as_mut().is_some_and(|account| !account.has_signed(&request)) {
+            return Some(failure(401, "AuthenticationRequired"));
+        }
         let due = self.faults.once.take_if(|(calls, _)| *calls == 0);
         self.faults.once.iter_mut().for_each(|(calls, _)| *calls -= 1);
         let delayed = self.delayed.take();

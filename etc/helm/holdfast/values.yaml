@@ -42,7 +42,7 @@ controlPlane:
   # The node's folders that the pods see, read-only below /host, which becomes `controlPlane.root` in
   # agent.yaml. Each must exist. Add those of `config.controlPlane.paths`, other folders whose files
   # the manifests name, and /etc/sysconfig if kubelet has a file there.
-  # For k3s: [/etc/rancher, /var/lib/rancher/k3s/server, /etc/systemd/system]; likewise for rke2.
+  # For k3s: [/etc/rancher, /var/lib/rancher/k3s, /etc/systemd/system]; likewise for rke2.
   mounts: [/etc/kubernetes, /var/lib/kubelet, /etc/default, /etc/systemd/system]
 
 # For the Prometheus operator. Needs a `config.listen` that other machines reach. The job is called
@@ -85,6 +85,12 @@ image:
 # /var/lib/rancher/{k3s,rke2}/server/tls/etcd, under other names: change those in `config.etcd` too.
 certificatesDirectory: /etc/kubernetes/pki/etcd
 stateDirectory: /var/lib/holdfast
+
+# Each field replaces that of the container's security context. The agent runs as root, with only the
+# capability DAC_OVERRIDE, by which it reads the certificates of another user, as on Talos.
+#   capabilities: {drop: [ALL]}              # if root owns all that it reads
+#   seLinuxOptions: {type: spc_t}            # with SELinux, for the node's folders
+securityContext: {}
 
 # An empty value accepts any value of the label: kubeadm's is empty, that of k3s and rke2 is "true".
 nodeSelector:

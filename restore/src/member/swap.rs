@@ -34,7 +34,7 @@ pub use ops::{DirectoryOps, DurableOps};
 pub use place::Place;
 pub use recover::{Recovered, recover};
 
-use crate::support::text;
+use crate::support::{label, text};
 use place::free_name;
 pub(crate) use place::is_mount_point;
 
@@ -205,7 +205,7 @@ impl Workspace {
         Ok(Some(log))
     }
 
-    /// Gives the new files the owner and mode of the directories that they replace.
+    /// Gives the new files the owner, mode and label of the directories that they replace.
     fn set_owner(&self, log: Option<&LogMove>) -> Result<(), SwapError> {
         let Place { build_dir, owner, mode, .. } = &self.place;
         let give = |path: &Path, owner| {
@@ -218,7 +218,9 @@ impl Workspace {
             let mode = fs::Permissions::from_mode(*mode);
             fs::set_permissions(build_dir, mode).map_err(io_error("set the mode of", build_dir))?;
         }
+        label::copy(&self.place.data_dir, build_dir);
         if let Some(log) = log {
+            label::copy(&log.dir, &log.built());
             let before = ops::owner_of(&log.dir).or(*owner);
             before.iter().try_for_each(|owner| give(&log.built(), *owner))?;
         }

@@ -3,13 +3,15 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use holdfast_vault::store::{Address, locate};
+use holdfast_policies::document::read_variables;
+use holdfast_vault::store::{Address, Environment, locate};
+use zeroize::Zeroizing;
 
 use super::prepare::Prepared;
 use super::services::run;
 use super::{RecoverError, cannot, journal};
 use crate::node::control_plane::collect::{AGENT_UNIT, agent_setting, hook_paths};
-use crate::node::control_plane::files::{Files, Planned, private_file, resolve};
+use crate::node::control_plane::files::{Files, Planned, absolute, private_file, resolve};
 use crate::node::control_plane::layout::{Layout, MANIFESTS};
 use crate::node::control_plane::unit::{OWN_UNITS, Unit, is_packaged};
 
@@ -64,6 +66,33 @@ fn hidden_package(node: &Prepared) -> Option<String> {
              afterwards, so that its agent takes over"
         )
     })
+}
+
+/// Plans the agent's file of variables, with a copy beside it of each named file that its unit
+/// would not find. `text` is from [`Environment::as_file`]. Returns warnings.
+#[doc(hidden)]
+pub fn plan_credentials(files: &mut Planned, path: &str, text: &str) -> Vec<String> {
+    let (mut planned, mut warnings) = (Zeroizing::new(text.to_owned()), Vec::new());
+    for (name, value) in read_variables(text) {
+        let value = Zeroizing::new(value);
+        if !Environment::names_hidden_file(&name, &value) {
+            continue;
+        }
+        let copy = resolve(path, &name.to_lowercase().replace('_', "-"));
+        match files.disk.read(&absolute(Path::new(&*value))) {
+            Ok(file) => {
+                files.put(private_file(&copy, file.content.to_vec()));
+                let line = |file: &str| format!("{name}='{file}'");
+                let lines = planned.split_inclusive('\n').map(|own| {
+                    if own.trim_end() == line(&value) { line(&copy) + "\n" } else { own.to_owned() }
+                });
+                planned = Zeroizing::new(lines.collect());
+            }
+            Err(error) => warnings.push(format!("the agent lacks the file in {name}: {error}")),
+        }
+    }
+    files.put(private_file(path, planned.as_bytes()));
+    warnings
 }
 
 impl Agent {
@@ -125,7 +154,9 @@ impl Agent {
         let variables = resolve(&config, "agent.env");
         let is_own = address.is_some() && address == supply.address && !node.is_installed;
         if is_own && !node.files.has(&variables) && !supply.credentials.is_empty() {
-            node.files.put(private_file(&variables, supply.credentials.to_vec()));
+            let text = Zeroizing::new(String::from_utf8_lossy(&supply.credentials).into_owned());
+            let warnings = plan_credentials(&mut node.files, &variables, &text);
+            node.warnings.extend(warnings);
         }
         node.warnings.extend(hidden_package(node));
         let hook = hook_paths(&node.files, &config)

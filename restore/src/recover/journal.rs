@@ -30,6 +30,7 @@ use crate::member::swap::{self, DirectoryOps, DurableOps, Place};
 use crate::node::control_plane::collect::AGENT_UNIT;
 use crate::node::control_plane::files::{Disk, Files};
 use crate::node::control_plane::unit::is_enabled;
+use crate::support::label;
 
 /// Where the journals are.
 pub const FOLDER: &str = "/var/lib/holdfast-recover";
@@ -425,6 +426,7 @@ fn replace(
     make_folders(folder, folder_mode)?;
     DurableOps.remove_file(&new)?;
     make(&new)?;
+    label::copy(folder, &new);
     fs::rename(&new, path)?;
     File::open(folder)?.sync_all()
 }
@@ -452,6 +454,29 @@ mod tests {
         let meanwhile = || replace(&two, 0o755, |new| fs::write(new, "2"));
         replace(&one, 0o755, |new| fs::write(new, "1").and_then(|()| meanwhile())).unwrap();
         assert_eq!([one, two].map(|path| fs::read_to_string(path).unwrap()), ["1", "2"]);
+    }
+
+    #[test]
+    fn a_file_gets_the_label_of_its_folder_and_new_data_that_of_the_old() {
+        const LABEL: &str = "system_u:object_r:container_file_t:s0";
+        let folder = tempfile::tempdir().unwrap();
+        let [data, log] = ["data", "log"].map(|name| folder.path().join(name));
+        for old in [data.join("member"), log.clone()] {
+            fs::create_dir_all(old).unwrap();
+        }
+        if [&data, &log].iter().any(|old| label::of(old, Some(LABEL)).is_none()) {
+            return;
+        }
+        let place = Place::inspect(&data).unwrap().with_log_dir(&log).unwrap();
+        let new = swap::Workspace::prepare(&place, &mut DurableOps).unwrap();
+        for name in ["member/snap", "member/wal"] {
+            fs::create_dir_all(new.build_dir().join(name)).unwrap();
+        }
+        new.swap_in(&mut DurableOps, 0).unwrap();
+        replace(&data.join("file"), 0o755, |new| fs::write(new, "")).unwrap();
+        for path in [data.join("member/snap"), data.join("file"), data, log] {
+            assert_eq!(label::of(&path, None).as_deref(), Some(LABEL), "{path:?}");
+        }
     }
 
     #[test]

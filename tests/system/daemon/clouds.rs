@@ -54,6 +54,22 @@ async fn google_holds_a_vault() {
 }
 
 #[tokio::test]
+async fn google_accepts_only_tokens_of_the_right_key_file() {
+    let (google, folder) = (Google::start(1).await, tempfile::tempdir().unwrap());
+    let file = folder.path().join("key.json");
+    std::fs::write(&file, google.demand_new_account()).unwrap();
+    let mut variables = google.environment();
+    variables[1] = ("GOOGLE_APPLICATION_CREDENTIALS", file.display().to_string());
+    let site = Site::in_store("gs://backups/prod", variables);
+    site.succeed(&["store", "doctor", site.url()]).await;
+    let renewed = google.demand_new_account();
+    let refused = site.run(&["store", "doctor", site.url()]).await;
+    assert!(!refused.succeeded && refused.out.contains("401"), "{}", refused.out);
+    std::fs::write(&file, renewed).unwrap();
+    site.succeed(&["store", "doctor", site.url()]).await;
+}
+
+#[tokio::test]
 #[ignore = "needs S3 servers"]
 async fn s3_holds_a_revision_log() {
     for kind in KINDS {

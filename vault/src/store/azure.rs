@@ -6,7 +6,7 @@ use super::{Environment, StoreError, error, http};
 use object_store::azure::{AzureConfigKey as Key, MicrosoftAzureBuilder};
 use std::sync::Arc;
 
-const CONNECTION_STRING: &str = "AZURE_STORAGE_CONNECTION_STRING";
+pub(super) const CONNECTION_STRING: &str = "AZURE_STORAGE_CONNECTION_STRING";
 
 /// Creates the client. Sends no request.
 pub(super) fn connect(

@@ -123,8 +123,10 @@ pub async fn examine_for(
     }
 }
 
-/// How many names the test of the store tries.
+/// How many names the test of the store tries, and how often it writes one to a busy store.
 const PROBE_NAMES: u32 = 4;
+/// R2 and Google refuse a second write to a name within a second.
+const WRITE_INTERVAL: std::time::Duration = std::time::Duration::from_millis(1100);
 
 /// Tests whether the store refuses to create an existing name: creates an object, creates it again
 /// with other bytes, and reads it back. The object is deleted afterwards if the store allows it.
@@ -161,7 +163,13 @@ pub(crate) async fn while_probing<T>(
         }
         name = format!("{first_name}-{attempt}");
     }
-    let answer = store.put_if_absent(&name, second).await;
+    let mut answer = store.put_if_absent(&name, second.clone()).await;
+    for _ in 1..PROBE_NAMES {
+        if matches!(answer, Err(StoreError::Busy { .. })) {
+            tokio::time::sleep(WRITE_INTERVAL).await;
+            answer = store.put_if_absent(&name, second.clone()).await;
+        }
+    }
     let is_kept = store.get(&name, 64).await? == first;
     let result = match answer {
         Err(StoreError::AlreadyExists { .. }) if is_kept => Ok(Some(work.await)),

@@ -1,5 +1,7 @@
 //! The variables that give the endpoints and credentials of stores. Values are never printed.
 
+use super::address::{Address, Service};
+use super::{azure, google, s3};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -20,6 +22,12 @@ const SECRET_FILES: [&str; 4] = [
     "GOOGLE_SERVICE_ACCOUNT",
     "GOOGLE_SERVICE_ACCOUNT_PATH",
 ];
+/// The variables that say where a store is, and not who logs in there.
+const REGIONS: [&str; 2] = ["AWS_REGION", "AWS_DEFAULT_REGION"];
+const ACCOUNTS: [&str; 3] =
+    ["AZURE_STORAGE_ACCOUNT", "AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_ENDPOINT"];
+/// What the agent's unit does not see.
+const HIDDEN_FOLDERS: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
 /// Longest such file.
 const MAX_FILE_BYTES: u64 = 4 << 20;
 /// The beginnings of the names that may hold a secret. Not all of `AZURE_` and `GOOGLE_`, because
@@ -83,15 +91,62 @@ impl Environment {
         Environment { variables: variables.collect(), proxies: BTreeMap::new(), home }
     }
 
-    /// Adds the variables of `other`, except those of a service for which there are some already:
-    /// two accounts are never mixed.
+    /// Adds the variables of `other`. Two logins at one service are never mixed, and neither are
+    /// the settings for two servers. But one may have the login, and the other a region or an
+    /// account.
     pub fn or(mut self, mut other: Environment) -> Environment {
-        other
-            .variables
-            .retain(|name, _| self.variables.keys().all(|own| family(own) != family(name)));
+        let of_aws = self.s3_endpoint() == other.s3_endpoint();
+        let account = |all: &Environment| ACCOUNTS.map(|name| all.get(name).map(str::to_owned));
+        let of_azure = self.get(azure::CONNECTION_STRING).is_none()
+            && (account(&self) == account(&other)
+                || account(&self) == [None, None, None]
+                || account(&other) == [None, None, None]
+                    && other.get(azure::CONNECTION_STRING).is_none());
+        other.variables.retain(|name, _| {
+            let may_mix = match family(name) {
+                Some("AWS_") => of_aws,
+                Some("AZURE_") => of_azure,
+                _ => false,
+            };
+            let mut own = self.variables.keys().filter(|own| family(own) == family(name));
+            own.all(|own| may_mix && is_place(own) != is_place(name))
+        });
         self.variables.append(&mut other.variables);
         self.proxies.append(&mut other.proxies);
         Environment { home: self.home.or(other.home), ..self }
+    }
+
+    fn s3_endpoint(&self) -> Option<&str> {
+        s3::ENDPOINTS.iter().find_map(|name| self.get(name))
+    }
+
+    /// The same with variables for what these stores take from the home directory, which the
+    /// agent's unit does not see. The vault comes first, and then its replicas.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_home<'a>(&self, stores: impl IntoIterator<Item = &'a Address>) -> Environment {
+        let mut all = Environment { home: None, ..self.clone() };
+        for (number, address) in stores.into_iter().enumerate() {
+            let prefix = Some(format!("REPLICA{number}_")).filter(|prefix| self.has_any(prefix));
+            let own = self.clone().for_replica(number);
+            let found = match address {
+                Address::Bucket { service: Service::S3, .. } => s3::variables_of_profile(&own),
+                Address::Bucket { service: Service::Google, .. } => google::file_of_gcloud(&own),
+                _ => Vec::new(),
+            };
+            for (name, value) in found {
+                let name = format!("{}{name}", prefix.as_deref().unwrap_or_default());
+                all.variables.insert(name, value);
+            }
+        }
+        all
+    }
+
+    /// Whether this variable names a file that the agent's unit would not find.
+    #[doc(hidden)]
+    pub fn names_hidden_file(name: &str, value: &str) -> bool {
+        PUBLIC_FILES.iter().chain(&SECRET_FILES).any(|known| name.ends_with(known))
+            && is_hidden(Path::new(value))
     }
 
     /// Adds the variables that a file has `now`. Where this process was started with what the file
@@ -239,6 +294,14 @@ pub(super) fn read_file(path: &Path) -> std::io::Result<Zeroizing<Vec<u8>>> {
     Ok(bytes)
 }
 
+pub(super) fn is_hidden(path: &Path) -> bool {
+    path.is_relative() || HIDDEN_FOLDERS.iter().any(|folder| path.starts_with(folder))
+}
+
+fn is_place(name: &str) -> bool {
+    REGIONS.contains(&name) || ACCOUNTS.contains(&name)
+}
+
 fn family(name: &str) -> Option<&'static str> {
     FAMILIES.into_iter().find(|family| name.starts_with(family))
 }
@@ -271,14 +334,70 @@ mod tests {
     }
 
     #[test]
+    fn a_region_or_an_account_goes_with_another_login_for_the_same_server() {
+        let parse = |text: &str| {
+            let short = text.replace("A_", "AZURE_STORAGE_");
+            of(&Vec::from_iter(short.split(' ').filter_map(|pair| pair.split_once('='))))
+        };
+        for (first, second, added) in [
+            ("AWS_ROLE_ARN=a", "AWS_REGION=b AWS_ACCESS_KEY_ID=b", "AWS_REGION=b"),
+            ("AWS_REGION=a", "AWS_DEFAULT_REGION=b AWS_ACCESS_KEY_ID=b", "AWS_ACCESS_KEY_ID=b"),
+            ("AWS_ROLE_ARN=a", "AWS_REGION=b AWS_ENDPOINT_URL=b", ""),
+            ("AWS_ENDPOINT=a", "AWS_REGION=b", ""),
+            ("AWS_REGION=a", "AWS_ACCESS_KEY_ID=b AWS_ENDPOINT=b", ""),
+            ("AZURE_CLIENT_ID=a", "A_ACCOUNT=b A_ENDPOINT=b A_KEY=b", "A_ACCOUNT=b A_ENDPOINT=b"),
+            ("A_ACCOUNT=a", "AZURE_CLIENT_ID=b", "AZURE_CLIENT_ID=b"),
+            ("A_ACCOUNT=a", "A_ACCOUNT=a A_KEY=b", "A_KEY=b"),
+            ("A_ACCOUNT=a", "A_ACCOUNT=b A_KEY=b", ""),
+            ("A_ACCOUNT=a", "A_CONNECTION_STRING=b", ""),
+            ("A_CONNECTION_STRING=a", "A_ACCOUNT=b", ""),
+        ] {
+            let expected = parse(&format!("{first} {added}")).variables;
+            assert_eq!(parse(first).or(parse(second)).variables, expected, "{first}, {second}");
+        }
+    }
+
+    #[test]
+    fn a_unit_gets_only_the_profile_and_the_key_that_its_stores_use() {
+        let home = tempfile::tempdir_in("/tmp").unwrap();
+        let gcloud = ".config/gcloud/application_default_credentials.json";
+        let keys = "aws_access_key_id = id\naws_secret_access_key = ";
+        for (path, text) in [
+            (".aws/credentials", format!("[default]\n{keys}one\n[far]\n{keys}two\n")),
+            (".aws/config", "[default]\nregion = north\n".to_owned()),
+            (gcloud, "{}".to_owned()),
+        ] {
+            let path = home.path().join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+        }
+        let file = |pairs: &[(&str, &str)], stores: &[&str]| {
+            let own = Environment { home: Some(home.path().into()), ..of(pairs) };
+            let parse = |url: &&str| crate::store::locate::from_argument(url.as_ref()).unwrap();
+            own.without_home(&Vec::from_iter(stores.iter().map(parse))).as_file().to_string()
+        };
+        assert_eq!(file(&[], &["/srv/vault", "az://backups"]), "");
+        assert!(file(&[], &["gs://backups"]).ends_with(&format!("{gcloud}'\n")));
+        let both = file(&[("REPLICA1_AWS_PROFILE", "far")], &["s3://near", "s3://far"]);
+        for line in ["\nAWS_SECRET_ACCESS_KEY='one'", "1_AWS_SECRET_ACCESS_KEY='two'", "'north'"] {
+            assert!(both.contains(line), "{both}");
+        }
+        let exported = file(&[("AWS_ACCESS_KEY_ID", "own")], &["s3://near"]);
+        assert_eq!(exported, "AWS_ACCESS_KEY_ID='own'\nAWS_REGION='north'\n");
+    }
+
+    #[test]
     fn accounts_are_never_mixed() {
         let file = of(&[
-            ("AWS_REGION", "file"),
+            ("AWS_ACCESS_KEY_ID", "file"),
             ("AZURE_CLIENT_ID", "file"),
             ("REPLICA2_AWS_REGION", "far"),
         ]);
         let all = of(&[("AWS_PROFILE", "own")]).or(file);
-        assert_eq!((all.get("AWS_REGION"), all.get("AZURE_CLIENT_ID")), (None, Some("file")));
+        assert_eq!(
+            (all.get("AWS_ACCESS_KEY_ID"), all.get("AZURE_CLIENT_ID")),
+            (None, Some("file"))
+        );
         assert_eq!(all.clone().for_replica(1).get("AWS_PROFILE"), Some("own"));
         let second = all.for_replica(2);
         assert_eq!((second.get("AWS_REGION"), second.get("AWS_PROFILE")), (Some("far"), None));

@@ -113,7 +113,18 @@ impl<'a> ErrorResponse<'a> {
         let denied = |detail: String, advice: String| {
             Some(StoreError::Denied { name: name.clone(), detail, advice })
         };
+        // Only the answers of STS, which exchanges a web identity for keys, have this element.
+        let is_of_sts = self.body.contains("<ErrorResponse");
         match (self.status, code) {
+            (_, "IDPCommunicationError") => {
+                Some(StoreError::Unreachable { name, detail: self.brief() })
+            }
+            (400..=403, _) if is_of_sts && code != "Throttling" => denied(
+                format!("STS refuses the web identity: {}", self.brief()),
+                "check AWS_ROLE_ARN, the role's trust policy and identity provider, and the token \
+                 in AWS_WEB_IDENTITY_TOKEN_FILE"
+                    .to_owned(),
+            ),
             (_, "NoSuchBucket" | "ContainerNotFound") => Some(StoreError::NoBucket {
                 bucket: self.field("BucketName").map_or_else(|| bucket_of(&name), str::to_owned),
                 server: self.server.map(|server| format!(" at {server}")).unwrap_or_default(),
@@ -241,6 +252,13 @@ mod tests {
                  expecting 'eu-west-1'</Message>",
                 vec!["region eu-west-1", "AWS_REGION to eu-west-1"],
             ),
+            (
+                400,
+                "<ErrorResponse><Code>InvalidIdentityToken</Code><Message>No provider</Message>",
+                vec!["denies access", "STS", "InvalidIdentityToken: No provider", "AWS_ROLE_ARN"],
+            ),
+            (400, "<ErrorResponse><Code>ExpiredTokenException</Code>", vec!["IDENTITY_TOKEN_FILE"]),
+            (400, "<ErrorResponse><Code>Throttling</Code>", vec!["is busy"]),
             (301, "", vec!["another region", "AWS_REGION"]),
             (403, "<Code>QuotaExceeded</Code>", vec!["is full", "quota"]),
             (507, "<Code>XMinioStorageFull</Code>", vec!["is full"]),

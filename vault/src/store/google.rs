@@ -8,6 +8,21 @@ use serde::Deserialize;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+/// The variables that name a key file.
+const KEY_FILES: [&str; 3] =
+    ["GOOGLE_SERVICE_ACCOUNT", "GOOGLE_SERVICE_ACCOUNT_PATH", "GOOGLE_APPLICATION_CREDENTIALS"];
+/// In the home directory: the one that counts without them.
+const OF_GCLOUD: &str = ".config/gcloud/application_default_credentials.json";
+
+/// A variable for gcloud's file, if that is what logs in.
+pub(super) fn file_of_gcloud(environment: &Environment) -> Vec<(&'static str, String)> {
+    let mut logins = KEY_FILES.iter().chain(&["GOOGLE_SERVICE_ACCOUNT_KEY", "GOOGLE_BEARER_TOKEN"]);
+    let has_login = logins.any(|name| environment.get(name).is_some());
+    let file = environment.home.as_ref().map(|home| home.join(OF_GCLOUD));
+    let file = file.filter(|file| !has_login && file.is_file());
+    Vec::from_iter(file.map(|file| (KEY_FILES[2], file.display().to_string())))
+}
+
 /// Creates the client. Sends no request.
 pub(super) fn connect(bucket: &str, environment: &Environment) -> Result<Connection, StoreError> {
     let endpoint = environment.get("GOOGLE_BASE_URL");
@@ -36,14 +51,11 @@ fn unsupported_type(environment: &Environment) -> Option<String> {
     struct Credentials {
         r#type: String,
     }
-    let names =
-        ["GOOGLE_SERVICE_ACCOUNT", "GOOGLE_SERVICE_ACCOUNT_PATH", "GOOGLE_APPLICATION_CREDENTIALS"];
-    let of_gcloud = ".config/gcloud/application_default_credentials.json";
     let found: Credentials = match environment.get("GOOGLE_SERVICE_ACCOUNT_KEY") {
         Some(text) => serde_json::from_str(text).ok()?,
         None => {
-            let named = names.iter().find_map(|name| environment.get(name)).map(PathBuf::from);
-            let file = named.or_else(|| Some(environment.home.as_ref()?.join(of_gcloud)))?;
+            let named = KEY_FILES.iter().find_map(|name| environment.get(name)).map(PathBuf::from);
+            let file = named.or_else(|| Some(environment.home.as_ref()?.join(OF_GCLOUD)))?;
             serde_json::from_slice(&read_file(&file).ok()?).ok()?
         }
     };

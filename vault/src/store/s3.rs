@@ -9,6 +9,7 @@ pub(super) mod checksums;
 mod profile;
 
 use super::archive::{SignReader, Signs};
+use super::environment::is_hidden;
 use super::error::{classify, shorten};
 use super::error_response::ErrorResponse;
 use super::{Environment, StoreError, error, http};
@@ -28,11 +29,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use url::Url;
+use zeroize::Zeroizing;
 
 /// Longest response that is read: a page has 1,000 entries of a few hundred bytes.
 const MAX_PAGE_BYTES: usize = 8 << 20;
 /// Variables with the server's URL; the first one that is set is used.
-const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
+pub(super) const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
 /// Variables that provide credentials without a key.
 const PROVIDERS: [&str; 3] = [
     "AWS_WEB_IDENTITY_TOKEN_FILE",
@@ -83,8 +85,12 @@ pub(super) fn connect(bucket: &str, environment: &Environment) -> Result<Bucket,
     let mut endpoint = ENDPOINTS
         .into_iter()
         .find_map(|name| Some((name.to_owned(), environment.get(name)?.to_owned())));
-    if let Some(profile) = credentials_from_files(environment)? {
-        (builder, endpoint) = with_profile(builder, endpoint, &profile);
+    for (name, value) in settings_of_profile(environment)? {
+        if name == ENDPOINTS[1] {
+            endpoint = Some(("endpoint_url in ~/.aws/config".to_owned(), value.to_string()));
+        } else if let Ok(key) = name.to_ascii_lowercase().parse() {
+            builder = builder.with_config(key, &*value);
+        }
     }
     let hosted = match environment.get("AWS_VIRTUAL_HOSTED_STYLE_REQUEST") {
         Some(text) => parse_bool("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", text)?,
@@ -157,41 +163,45 @@ fn client_error(environment: &Environment, error: &object_store::Error) -> Strin
     }
 }
 
-/// Reads the profile in ~/.aws, unless the environment provides credentials.
-fn credentials_from_files(environment: &Environment) -> Result<Option<Profile>, StoreError> {
-    let set = |name: &&str| environment.get(name).is_some();
-    if ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"].iter().chain(&PROVIDERS).any(set) {
-        return Ok(None);
-    }
+/// The files `credentials` and `config`.
+fn profile_files(environment: &Environment) -> [Option<PathBuf>; 2] {
     let file = |variable, name: &str| {
         let named = environment.get(variable).map(PathBuf::from);
         named.or_else(|| Some(environment.home.as_ref()?.join(".aws").join(name)))
     };
-    let files =
-        [file("AWS_SHARED_CREDENTIALS_FILE", "credentials"), file("AWS_CONFIG_FILE", "config")];
-    let wanted = environment.get("AWS_PROFILE").or_else(|| environment.get("AWS_DEFAULT_PROFILE"));
-    profile::load(&files, wanted).map_err(|detail| StoreError::Configuration { detail })
+    [file("AWS_SHARED_CREDENTIALS_FILE", "credentials"), file("AWS_CONFIG_FILE", "config")]
 }
 
-type Endpoint = Option<(String, String)>;
+/// What the profile in ~/.aws adds to the environment, by the names of variables. If the
+/// credentials come from elsewhere, that is only its region.
+fn settings_of_profile(
+    environment: &Environment,
+) -> Result<Vec<(&'static str, Zeroizing<String>)>, StoreError> {
+    let has = |names: &[&str]| names.iter().any(|name| environment.get(name).is_some());
+    let wanted = environment.get("AWS_PROFILE").or_else(|| environment.get("AWS_DEFAULT_PROFILE"));
+    let profile = Profile::read(&profile_files(environment), wanted);
+    let has_login = has(&["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"]) || has(&PROVIDERS);
+    let logs_in =
+        !has_login && profile.logs_in().map_err(|detail| StoreError::Configuration { detail })?;
+    let settings = [
+        ("AWS_ACCESS_KEY_ID", "aws_access_key_id", logs_in),
+        ("AWS_SECRET_ACCESS_KEY", "aws_secret_access_key", logs_in),
+        ("AWS_SESSION_TOKEN", "aws_session_token", logs_in),
+        (ENDPOINTS[1], "endpoint_url", logs_in && !has(&ENDPOINTS)),
+        ("AWS_REGION", "region", !has(&["AWS_REGION", "AWS_DEFAULT_REGION"])),
+    ];
+    let counting = settings.into_iter().filter(|(_, _, counts)| *counts);
+    let value = |setting| Some(Zeroizing::new(profile.get(setting)?.to_owned()));
+    Ok(counting.filter_map(|(name, setting, _)| Some((name, value(setting)?))).collect())
+}
 
-fn with_profile(
-    mut builder: AmazonS3Builder,
-    endpoint: Endpoint,
-    profile: &Profile,
-) -> (AmazonS3Builder, Endpoint) {
-    let (id, secret) = profile.keys();
-    builder = builder.with_access_key_id(id).with_secret_access_key(secret);
-    if let Some(token) = profile.get("aws_session_token") {
-        builder = builder.with_token(token);
-    }
-    let region = builder.get_config_value(&AmazonS3ConfigKey::Region);
-    if let Some(region) = profile.get("region").filter(|_| region.is_none()) {
-        builder = builder.with_region(region);
-    }
-    let own = profile.get("endpoint_url");
-    let own = own.map(|url| ("endpoint_url in ~/.aws/config".to_owned(), url.to_owned()));
-    (builder, endpoint.or(own))
+/// The same for the agent's unit. It follows the keys in a file that it can see.
+pub(super) fn variables_of_profile(environment: &Environment) -> Vec<(&'static str, String)> {
+    let sees_keys = profile_files(environment)[0].as_deref().is_some_and(|file| !is_hidden(file));
+    let mut all = settings_of_profile(environment).unwrap_or_default();
+    let is_named = environment.get("AWS_SHARED_CREDENTIALS_FILE").is_some();
+    all.retain(|(name, _)| !(is_named && sees_keys) || ["AWS_REGION", ENDPOINTS[1]].contains(name));
+    all.into_iter().map(|(name, value)| (name, value.to_string())).collect()
 }
 
 impl Bucket {

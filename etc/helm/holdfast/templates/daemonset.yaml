@@ -69,11 +69,13 @@ spec:
                 name: {{ . }}
           {{- end }}
           securityContext:
-            runAsUser: 0
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
+            {{- /* DAC_READ_SEARCH would also let the pod open any file of the node by its handle. */}}
+            {{- $context := dict "runAsUser" 0 "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true }}
+            {{- $_ := set $context "capabilities" (dict "drop" (list "ALL") "add" (list "DAC_OVERRIDE")) }}
+            {{- range $name, $value := .Values.securityContext }}
+            {{- $_ := set $context $name $value }}
+            {{- end }}
+            {{- toYaml $context | nindent 12 }}
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
           {{- with .Values.config.listen }}

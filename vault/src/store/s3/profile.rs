@@ -18,67 +18,63 @@ const OTHER_SOURCES: [&str; 5] =
     ["sso_session", "sso_start_url", "credential_process", "role_arn", "web_identity_token_file"];
 
 /// One profile's settings.
-#[derive(Default)]
-pub(super) struct Profile(BTreeMap<String, Zeroizing<String>>);
-
-impl Profile {
-    pub(super) fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(|value| value.as_str()).filter(|value| !value.is_empty())
-    }
-
-    /// Id and secret.
-    pub(super) fn keys(&self) -> (&str, &str) {
-        let get = |name| self.get(name).unwrap_or_default();
-        (get("aws_access_key_id"), get("aws_secret_access_key"))
-    }
-
-    fn has_keys(&self) -> bool {
-        let (id, secret) = self.keys();
-        !id.is_empty() && !secret.is_empty()
-    }
+pub(super) struct Profile {
+    name: String,
+    /// Whether a variable has named it.
+    is_chosen: bool,
+    settings: BTreeMap<String, Zeroizing<String>>,
+    /// The names of all profiles.
+    known: BTreeSet<String>,
 }
 
-/// Reads the profile `wanted`, or `default`, from the files `credentials` and `config`. `None`: no
-/// profile was requested, and there are no keys.
-///
-/// # Errors
-/// The requested profile does not exist or has no keys of its own.
-pub(super) fn load(
-    files: &[Option<PathBuf>; 2],
-    wanted: Option<&str>,
-) -> Result<Option<Profile>, String> {
-    let texts = files.each_ref().map(|file| file.as_deref().map(read).unwrap_or_default());
-    let name = wanted.unwrap_or("default");
-    let (profile, known) = find(&texts[0], &texts[1], name);
-    if profile.has_keys() {
-        return Ok(Some(profile));
+impl Profile {
+    /// Reads the profile `wanted`, or `default`, from the files `credentials` and `config`.
+    pub(super) fn read(files: &[Option<PathBuf>; 2], wanted: Option<&str>) -> Profile {
+        let texts = files.each_ref().map(|file| file.as_deref().map(read).unwrap_or_default());
+        let name = wanted.unwrap_or("default");
+        Profile { is_chosen: wanted.is_some(), ..find(&texts[0], &texts[1], name) }
     }
-    let other = OTHER_SOURCES.into_iter().find(|way| profile.get(way).is_some());
-    let why = match other {
-        Some(way) => format!(
-            "profile {name:?} gets its credentials by {way}, which is not supported; export them \
-             to the environment: eval \"$(aws configure export-credentials --profile {name} \
-             --format env)\""
-        ),
-        None if known.contains(name) => format!(
-            "profile {name:?} has no aws_access_key_id with an aws_secret_access_key in \
-             ~/.aws/credentials"
-        ),
-        None => {
-            let known = known.into_iter().collect::<Vec<_>>().join(", ");
-            let known = if known.is_empty() { "none".to_owned() } else { known };
-            format!(
-                "profile {name:?} (AWS_PROFILE) is not in ~/.aws/credentials, which has: {known}"
-            )
+
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.settings.get(name).map(|value| value.as_str()).filter(|value| !value.is_empty())
+    }
+
+    /// Whether it has keys.
+    ///
+    /// # Errors
+    /// It was chosen, and does not exist or has no keys of its own.
+    pub(super) fn logs_in(&self) -> Result<bool, String> {
+        if self.get("aws_access_key_id").and(self.get("aws_secret_access_key")).is_some() {
+            return Ok(true);
         }
-    };
-    match (wanted, other) {
-        (Some(_), _) => return Err(why),
-        // The machine may have a role that provides credentials.
-        (None, Some(_)) => tracing::warn!("{why}"),
-        (None, None) => {}
+        let (name, other) = (&self.name, OTHER_SOURCES.iter().find(|way| self.get(way).is_some()));
+        let why = match other {
+            Some(way) => format!(
+                "profile {name:?} gets its credentials by {way}, which is not supported; export \
+                 them to the environment: eval \"$(aws configure export-credentials --profile \
+                 {name} --format env)\""
+            ),
+            None if self.known.contains(name) => format!(
+                "profile {name:?} has no aws_access_key_id with an aws_secret_access_key in \
+                 ~/.aws/credentials"
+            ),
+            None => {
+                let known = Vec::from_iter(self.known.iter().cloned()).join(", ");
+                let known = if known.is_empty() { "none".to_owned() } else { known };
+                format!(
+                    "profile {name:?} (AWS_PROFILE) is not in ~/.aws/credentials, which has: \
+                     {known}"
+                )
+            }
+        };
+        match (self.is_chosen, other) {
+            (true, _) => return Err(why),
+            // The machine may have a role that provides credentials.
+            (false, Some(_)) => tracing::warn!("{why}"),
+            (false, None) => {}
+        }
+        Ok(false)
     }
-    Ok(None)
 }
 
 /// A file's text; empty if the file does not exist.
@@ -95,9 +91,8 @@ fn read(file: &Path) -> Zeroizing<String> {
     }
 }
 
-/// Returns the profile and the names of all profiles.
-fn find(credentials: &str, config: &str, wanted: &str) -> (Profile, BTreeSet<String>) {
-    let (mut profile, mut known) = (Profile::default(), BTreeSet::new());
+fn find(credentials: &str, config: &str, wanted: &str) -> Profile {
+    let (mut settings, mut known) = (BTreeMap::new(), BTreeSet::new());
     // Values in `credentials` take precedence.
     for text in [config, credentials] {
         let mut here = false;
@@ -112,11 +107,11 @@ fn find(credentials: &str, config: &str, wanted: &str) -> (Profile, BTreeSet<Str
                 && let Some((name, value)) = line.split_once('=')
             {
                 let value = Zeroizing::new(value.trim().to_owned());
-                profile.0.insert(name.trim().to_ascii_lowercase(), value);
+                settings.insert(name.trim().to_ascii_lowercase(), value);
             }
         }
     }
-    (profile, known)
+    Profile { name: wanted.to_owned(), is_chosen: false, settings, known }
 }
 
 #[cfg(test)]
@@ -129,14 +124,18 @@ mod tests {
     const CONFIG: &str = "[default]\nregion = eu-west-1\ns3 =\n  region = wrong\n\
         [profile prod]\nendpoint_url = https://s3.example.com\n[profile office]\nsso_session = o\n";
 
+    fn keys(profile: &Profile) -> (&str, &str) {
+        (profile.get("aws_access_key_id").unwrap(), profile.get("aws_secret_access_key").unwrap())
+    }
+
     #[test]
     fn a_profile_combines_both_files() {
-        let (profile, known) = find(CREDENTIALS, CONFIG, "default");
-        assert_eq!(profile.keys(), ("AKIA1", "a/b+c="));
+        let profile = find(CREDENTIALS, CONFIG, "default");
+        assert_eq!(keys(&profile), ("AKIA1", "a/b+c="));
         assert_eq!(profile.get("region"), Some("eu-west-1"));
-        assert_eq!(known.into_iter().collect::<Vec<_>>(), ["default", "office", "prod"]);
-        let (profile, _) = find(CREDENTIALS, CONFIG, "prod");
-        assert_eq!(profile.keys(), ("AKIA2", "two"));
+        assert_eq!(profile.known.into_iter().collect::<Vec<_>>(), ["default", "office", "prod"]);
+        let profile = find(CREDENTIALS, CONFIG, "prod");
+        assert_eq!(keys(&profile), ("AKIA2", "two"));
         assert_eq!(profile.get("aws_session_token"), Some("t=="));
         assert_eq!(profile.get("endpoint_url"), Some("https://s3.example.com"));
     }
@@ -145,16 +144,19 @@ mod tests {
     fn a_profile_without_keys_gives_advice() {
         let folder = tempfile::tempdir().unwrap();
         let files = ["credentials", "config"].map(|name| Some(folder.path().join(name)));
-        assert!(load(&files, None).unwrap().is_none(), "no files and no requested profile");
+        assert!(
+            !Profile::read(&files, None).logs_in().unwrap(),
+            "no files and no requested profile"
+        );
         std::fs::write(folder.path().join("credentials"), CREDENTIALS).unwrap();
         std::fs::write(folder.path().join("config"), CONFIG).unwrap();
         for (wanted, words) in [
             ("office", "export-credentials --profile office"),
             ("prdo", "which has: default, office, prod"),
         ] {
-            let why = load(&files, Some(wanted)).err().unwrap();
+            let why = Profile::read(&files, Some(wanted)).logs_in().err().unwrap();
             assert!(why.contains(words), "{why}");
         }
-        assert_eq!(load(&files, Some("prod")).unwrap().unwrap().keys().1, "two");
+        assert_eq!(keys(&Profile::read(&files, Some("prod"))).1, "two");
     }
 }
