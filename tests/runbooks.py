@@ -272,9 +272,10 @@ class TotalLossOfK3s(Recovery):
         node = site.nodes[block.machine]
         node.succeed(f"grep :the-old-token {self.SERVER}/token")
         if "--join" in block.script:
-            expect(printed, "server: https://cp1:6443", "systemctl start k3s", "must be the same as on cp1")
+            expect(printed, "server/cred", "systemctl start k3s", "must be the same as on cp1")
+            node.succeed("grep 'server: .https://cp1:6443' /etc/rancher/k3s/config.yaml.d/*")
             return
-        expect(printed, "remove `server:` from /etc/rancher/k3s/config.yaml", "k3s server --cluster-reset ")
+        expect(printed, " --server= ", "k3s server --cluster-reset ")
         node.succeed(HOLDS_VALUE % re.search(r"--cluster-reset-restore-path=(\S+)", printed)[1])
 
     def end(self, site):

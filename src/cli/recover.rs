@@ -65,6 +65,9 @@ pub(crate) struct RecoverArguments {
     files_at: Option<Moment>,
     #[arg(skip)]
     keeps_data: bool,
+    /// On k3s and rke2, also carry out the steps that are otherwise printed
+    #[arg(long, conflicts_with = "stop")]
+    finish: bool,
     /// Do not ask; this does not stand for --lost
     #[arg(short, long)]
     yes: bool,
@@ -124,6 +127,7 @@ pub(super) fn restore_files(
         join: None,
         lost: Vec::new(),
         survivor: false,
+        finish: false,
         stop: false,
         name: None,
         address: None,
@@ -285,6 +289,9 @@ impl Run<'_> {
                 let newer = NewerState { revision: first.bound.revision, text: first.text };
                 newer.check_distribution(&request, prepared.plan.revision)?;
             }
+            if arguments.finish {
+                return self.finish((vault, place), prepared, files_at_ms).await;
+            }
             return self.prepare(prepared).await;
         }
         if node.prepared.is_memberless() {
@@ -428,9 +435,21 @@ impl Run<'_> {
 
     async fn execute(&mut self, recovery: Recovery) -> anyhow::Result<ExitCode> {
         let (own, lacking) = (recovery.own_host(), recovery.survey.no_backups().map(str::to_owned));
-        let files_at = recovery.files_at_ms().map(jiff::Timestamp::from_millisecond).transpose()?;
+        let files_at_ms = recovery.files_at_ms();
         let outcome = self.carry_out(async |progress| recovery.execute(progress).await).await?;
         lacking.iter().for_each(|text| self.say(format_args!("WARNING: {text}")));
+        self.name_next_command(&outcome, own, files_at_ms)?;
+        Ok(self.conclude(&outcome))
+    }
+
+    /// `own`: what `--join` takes for this node.
+    fn name_next_command(
+        &mut self,
+        outcome: &Outcome,
+        own: String,
+        files_at_ms: Option<i64>,
+    ) -> anyhow::Result<()> {
+        let files_at = files_at_ms.map(jiff::Timestamp::from_millisecond).transpose()?;
         if !outcome.remaining.is_empty() && !self.arguments.keeps_data {
             let words = ["holdfast", "recover"].map(str::to_owned).into_iter();
             let source @ SourceArguments { file, .. } = &self.arguments.source;
@@ -438,7 +457,8 @@ impl Run<'_> {
                 [("--files-at", files_at.map(|time| time.to_string())), ("--join", Some(own))];
             let words = words
                 .chain(file.flags().unwrap_or_else(|| source.flags()))
-                .chain(super::given_flags(more));
+                .chain(super::given_flags(more))
+                .chain(self.arguments.finish.then(|| "--finish".to_owned()));
             let next = shell_line(&Vec::from_iter(words));
             self.report["next_command"] = json!(next);
             let names = Vec::from_iter(
@@ -457,6 +477,42 @@ impl Run<'_> {
                 self.say(format_args!("For a node that will not return: {cleanup}"));
             }
         }
+        Ok(())
+    }
+
+    async fn finish(
+        &mut self,
+        (mut vault, place): (Vault, Option<VaultPlace>),
+        preparation: Preparation,
+        files_at_ms: Option<i64>,
+    ) -> anyhow::Result<ExitCode> {
+        self.report["plan"] = json!(preparation.plan);
+        let steps = preparation.plan.steps.join("\n  ");
+        self.say(format_args!(
+            "\n{}\n\nThen it does what these steps do:\n  {steps}",
+            preparation.plan
+        ));
+        preparation.check_finish().await?;
+        if self.arguments.dry_run {
+            return Ok(ExitCode::SUCCESS);
+        }
+        if !self.arguments.yes {
+            confirm("Go on?", false)?;
+            self.began_ms = now_ms();
+            preparation.check_finish().await?;
+        }
+        if let Some(place) = place.filter(|place| !place.is_past() && preparation.resets()) {
+            let log = place.config.and_then(|config| config.revision_log).unwrap_or_default();
+            if let Some(sign) = evidence_of_busy_cluster(log, &mut vault).await? {
+                bail!(
+                    "nothing was changed: the cluster lives: {sign}. Give --join, or run `holdfast \
+                     recover --stop` on each of its servers"
+                );
+            }
+        }
+        let own = preparation.own_host();
+        let outcome = self.carry_out(async |progress| preparation.finish(progress).await).await?;
+        self.name_next_command(&outcome, own, files_at_ms)?;
         Ok(self.conclude(&outcome))
     }
 
@@ -477,9 +533,6 @@ impl Run<'_> {
 
     async fn stop(&mut self) -> anyhow::Result<ExitCode> {
         let layout = Layout::find(&Disk::own(), &machine::host());
-        if let Some(name) = layout.distribution {
-            bail!("{name} runs this node's etcd: stop it with `{name}-killall.sh`");
-        }
         let services = Services::of(&layout);
         let units = services.units().join(" ");
         ensure!(!units.is_empty(), "this machine has neither a manifest nor a unit of etcd");

@@ -40,6 +40,24 @@ fn large() -> Vec<u8> {
 }
 
 #[tokio::test]
+async fn the_doctor_passes_a_store_that_takes_one_write_a_second_for_each_name() {
+    let written = std::sync::Mutex::new(std::collections::BTreeMap::new());
+    let server = Scripted::start(move |request| {
+        let (mut written, now) = (written.lock().unwrap(), std::time::Instant::now());
+        let is_write =
+            request.method == "PUT" && !request.is_part() && request.key.contains("collide");
+        let is_early = |last: &std::time::Instant| (now - *last).as_secs() < 1;
+        if is_write && written.get(&request.key).is_some_and(is_early) {
+            return refusal(429, "SlowDown");
+        }
+        written.extend(is_write.then(|| (request.key.clone(), now)));
+        None
+    });
+    let report = examine(&server.store(), "token", jiff::Timestamp::now().as_millisecond()).await;
+    assert!(report.is_fit(), "{report:?}");
+}
+
+#[tokio::test]
 async fn an_upload_waits_while_the_store_asks_to_slow_down() {
     let completes = |request: &Request| request.method == "POST" && request.has("uploadId");
     let slow: [fn(&Request) -> bool; 2] = [Request::is_part, completes];

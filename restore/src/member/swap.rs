@@ -35,8 +35,7 @@ pub use place::Place;
 pub use recover::{Recovered, recover};
 
 use crate::support::{label, text};
-use place::free_name;
-pub(crate) use place::is_mount_point;
+pub(crate) use place::{free_name, is_mount_point};
 
 /// A locked directory in which the new member is built. If this is dropped, [`recover`] removes the
 /// directory.

@@ -52,6 +52,8 @@ pub(super) struct Addresses {
     bound: Vec<IpAddr>,
     /// Those that it only advertises, and that a router may translate.
     advertised: Vec<IpAddr>,
+    /// `node-external-ip`. No interface need have it, so only the loss of another one shows its.
+    pub(super) external: Vec<IpAddr>,
 }
 
 /// The addresses among URLs and hosts, each once.
@@ -111,7 +113,12 @@ impl Addresses {
         advertised.retain(|address| {
             bound.is_empty() || !bound.contains(address) && !endpoint.contains(address)
         });
-        Addresses { bound, advertised }
+        let mut external = in_flags(&["node-external-ip"]);
+        external.retain(|address| !bound.contains(address) && !advertised.contains(address));
+        if !bound.is_empty() {
+            advertised.append(&mut external);
+        }
+        Addresses { bound, advertised, external }
     }
 
     pub(super) fn of_stored(node: &NodeFiles) -> Addresses {

@@ -14,6 +14,7 @@ use super::services::wait_for;
 use super::{RecoverError, failed};
 use crate::node::Command;
 use crate::node::control_plane::certificate::Kubeconfig;
+use crate::node::control_plane::files::Files;
 
 /// The most pages of 500 Secrets that are read.
 const MAX_PAGES: usize = 20;
@@ -31,6 +32,15 @@ pub(super) fn bound_address(command: &Command) -> IpAddr {
     bound.filter(|address| !address.is_unspecified()).unwrap_or([127, 0, 0, 1].into())
 }
 
+fn settings_of(admin: &Kubeconfig) -> Settings {
+    Settings {
+        identity: Some(Zeroizing::new([&admin.certificate[..], b"\n", &admin.key].concat())),
+        connect_timeout: Duration::from_secs(2),
+        timeout: Duration::from_secs(15),
+        ..Settings::new(Trust::Authorities(admin.authority.to_vec()))
+    }
+}
+
 /// A client with an administrator's rights.
 pub(crate) struct ApiServer {
     own: Connection,
@@ -44,19 +54,20 @@ impl ApiServer {
         ApiServer { endpoint: own.clone(), own }
     }
 
+    /// The one in a kubeconfig, as that is now.
+    pub(super) fn in_file(files: &dyn Files, path: &str) -> Result<ApiServer, String> {
+        let admin = Kubeconfig::read(files, path).ok_or(format!("{path} cannot be read"))?;
+        let own = Connection::new(&admin.server, &settings_of(&admin));
+        Ok(ApiServer::at(own.map_err(|error| error.to_string())?))
+    }
+
     /// `None`: the node runs no API server.
     pub(super) fn of(node: &Prepared) -> Result<Option<ApiServer>, RecoverError> {
         let layout = node.layout();
         let Some(command) = layout.api_server() else { return Ok(None) };
         let missing = || RecoverError::Unfit(format!("{ADMIN} cannot be read"));
         let admin = Kubeconfig::read(&node.files, ADMIN).ok_or_else(missing)?;
-        let pem = Zeroizing::new([&admin.certificate[..], b"\n", &admin.key].concat());
-        let mut settings = Settings {
-            identity: Some(pem),
-            connect_timeout: Duration::from_secs(2),
-            timeout: Duration::from_secs(15),
-            ..Settings::new(Trust::Authorities(admin.authority.to_vec()))
-        };
+        let mut settings = settings_of(&admin);
         let endpoint = Connection::new(&admin.server, &settings).map_err(failed)?;
         let port = command.flag("secure-port").unwrap_or("6443");
         let is_own = |address| {
@@ -82,6 +93,14 @@ impl ApiServer {
 
     pub(super) async fn lists_pods(&self) -> Result<(), String> {
         self.own.list_metadata(ONE_POD).await.map(drop).map_err(at(ONE_POD))
+    }
+
+    /// etcd's revision, by a list of pods.
+    pub(super) async fn revision(&self) -> Result<i64, String> {
+        let list = self.own.list_metadata(ONE_POD).await.map_err(at(ONE_POD))?;
+        let version =
+            list["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse().ok());
+        version.ok_or(format!("{ONE_POD} has no resourceVersion"))
     }
 
     /// Returns how many it has read.

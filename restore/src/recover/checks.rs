@@ -10,19 +10,28 @@ use holdfast_core::versions::EtcdVersion;
 
 use super::RecoverError;
 use super::addresses::{addresses, is_local, is_virtual};
+use super::findings::{Finding, ForRecover, of_files};
 use super::journal::destination;
 use super::kubeadm::{ADMIN, runtime_socket};
-use super::obstacles::{Obstacle, invalid_files, obstacles};
 use super::prepare::Prepared;
 use super::probe::host_and_port;
 use super::services::{Services, installed, processes, run};
 use crate::node::Command;
 use crate::node::control_plane::certificate::Kubeconfig;
 use crate::node::control_plane::files::Files;
-use crate::node::control_plane::layout::{Etcd, omitted_files};
-use crate::node::control_plane::needs::{Need, words_of_balancer};
+use crate::node::control_plane::layout::{Etcd, Service, omitted_files};
+use crate::node::control_plane::needs::words_of_balancer;
+use crate::node::control_plane::rancher::Server;
 use crate::node::control_plane::unit::Unit;
 use crate::node::server::{ServerProgram, version_of};
+
+/// The kernel settings without which a hardened k3s or rke2 does not start.
+const HARDENED: [(&str, &str); 4] = [
+    ("vm.overcommit_memory", "1"),
+    ("vm.panic_on_oom", "0"),
+    ("kernel.panic", "10"),
+    ("kernel.panic_on_oops", "1"),
+];
 
 /// The minor version in a text such as `Kubernetes v1.34.3`.
 pub(super) fn minor(text: &str) -> Option<u32> {
@@ -37,10 +46,9 @@ pub(super) fn duplicate(path: &str) -> String {
 }
 
 /// What the checks have found.
-#[derive(Debug, Clone, Default)]
+#[derive(Default)]
 pub(super) struct Checks {
-    problems: Vec<String>,
-    pub(super) warnings: Vec<String>,
+    findings: Vec<(ForRecover, String)>,
     /// The images that the runtime does not have.
     pub(super) missing_images: Vec<String>,
     /// The version of the etcd that will run.
@@ -53,30 +61,85 @@ impl Checks {
     pub(super) async fn run(node: &Prepared, now_ms: i64) -> Result<Checks, RecoverError> {
         let (mut checks, layout) = (Checks::default(), node.layout());
         if layout.server.is_none() && installed("systemctl").is_none() {
-            checks.problems.push("systemctl is not installed".to_owned());
+            checks.refuse(["systemctl is not installed".to_owned()]);
         }
         if let Some(kubelet) = &layout.kubelet {
             checks.kubelet(node, &kubelet.command).await;
             checks.endpoint(node);
         }
-        match &layout.etcd {
-            // Asking it for a version could start etcd.
-            Some(etcd) if etcd.is_wrapped(&node.files) => checks.warnings.push(format!(
-                "{} starts etcd, and what it sets is not known: check the plan's data directory, and that etcd is installed",
-                etcd.command.program
-            )),
-            Some(etcd) => checks.etcd_program(etcd).await,
-            None => {}
+        // Asking a wrapper for a version could start etcd.
+        if let Some(etcd) = layout.etcd.as_ref().filter(|etcd| !etcd.is_wrapped(&node.files)) {
+            checks.etcd_program(etcd).await;
         }
         checks.users(node).await;
         checks.files(node, now_ms);
-        if layout.server.is_none() {
-            checks.ports(node);
+        match &layout.server {
+            Some(server) => checks.server(node, server).await,
+            None => checks.ports(node),
         }
-        match checks.problems.is_empty() {
-            true => Ok(checks),
-            false => Err(RecoverError::Unfit(checks.problems.join("; "))),
+        checks.refusal(&ForRecover::Refusal).map(|()| checks)
+    }
+
+    /// Fails with all findings of this weight.
+    pub(super) fn refusal(&self, weight: &ForRecover) -> Result<(), RecoverError> {
+        let found = self.findings.iter().filter(|(own, _)| own == weight);
+        let text = Vec::from_iter(found.map(|(_, text)| text.as_str())).join("; ");
+        if text.is_empty() { Ok(()) } else { Err(RecoverError::Unfit(text)) }
+    }
+
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let said = self.findings.iter().filter(|(weight, _)| *weight != ForRecover::Nothing);
+        said.map(|(_, text)| text.clone()).collect()
+    }
+
+    fn add(&mut self, found: impl IntoIterator<Item = Finding>) {
+        self.findings.extend(found.into_iter().map(|one| (one.weight().1, one.advice())));
+    }
+
+    fn refuse(&mut self, texts: impl IntoIterator<Item = String>) {
+        self.add(texts.into_iter().map(Finding::Machine));
+    }
+
+    fn warn(&mut self, texts: impl IntoIterator<Item = String>) {
+        self.add(texts.into_iter().map(Finding::Doubt));
+    }
+
+    /// What k3s and rke2 need, and check only when they start.
+    async fn server(&mut self, node: &Prepared, server: &Server) {
+        let (Service { unit, command, .. }, mut lacks) = (&server.service, Vec::new());
+        let program = Some(command.program.as_str()).filter(|program| !program.is_empty());
+        match program {
+            None => lacks.push(format!("{unit}.service is not installed")),
+            Some(program) if installed(program).is_none() && !Path::new(program).is_file() => {
+                lacks.push(format!("{program} is not installed"));
+            }
+            Some(_) => {}
         }
+        let config = server.config();
+        let omitted = node.stored.iter().flat_map(omitted_files).map(|file| &file.path);
+        let unknown = omitted.filter(|path| path.starts_with(&config) || path.contains(unit));
+        lacks.extend(unknown.filter(|path| !node.files.has(path)).map(|path| {
+            format!("{} would run without the settings in {path}: put your copy there", server.name)
+        }));
+        let profile = command.flag("profile").unwrap_or_default();
+        for table in ["passwd", "group"].into_iter().filter(|_| !profile.is_empty()) {
+            if run(&["getent", table, "etcd"]).await.is_err() {
+                lacks.push(format!(
+                    "its profile needs `etcd` in /etc/{table}: run `useradd -rU etcd`"
+                ));
+            }
+        }
+        let protects = server.has("protect-kernel-defaults");
+        for (name, value) in HARDENED.into_iter().filter(|_| protects || profile.starts_with("cis"))
+        {
+            let own = std::fs::read_to_string(format!("/proc/sys/{}", name.replace('.', "/")));
+            if !own.is_ok_and(|own| own.trim() == value) {
+                lacks.push(format!(
+                    "it needs the sysctl {name}={value}: set it, also in /etc/sysctl.d"
+                ));
+            }
+        }
+        self.add(lacks.into_iter().map(Finding::Prerequisite));
     }
 
     async fn kubelet(&mut self, node: &Prepared, command: &Command) {
@@ -84,23 +147,23 @@ impl Checks {
             (node.layout(), if command.runs("kubelet") { &command.program } else { "kubelet" });
         let wanted = layout.api_server().and_then(|it| minor(&it.image));
         match (run(&[program, "--version"]).await.map(|it| minor(&it)), wanted) {
-            (Err(error), _) => self.problems.push(format!("kubelet does not run ({error})")),
+            (Err(error), _) => self.refuse([format!("kubelet does not run ({error})")]),
             (Ok(Some(own)), Some(wanted)) if own > wanted || own + 3 < wanted => {
-                self.problems.push(format!(
+                self.refuse([format!(
                     "kubelet is 1.{own}, but the control plane is 1.{wanted}: install kubelet, kubeadm and kubectl 1.{wanted} by hand"
-                ));
+                )]);
             }
             _ => {}
         }
         let socket = runtime_socket(node);
         if let Err(error) = UnixStream::connect(&socket) {
-            self.problems.push(format!("no container runtime answers at {socket} ({error})"));
+            self.refuse([format!("no container runtime answers at {socket} ({error})")]);
             return;
         }
         let images = Vec::from_iter(layout.pods.iter().map(|(_, command)| command.image.clone()));
         match missing_images(&socket, images).await {
             Some(missing) => self.missing_images = missing,
-            None => self.warnings.push("without crictl or ctr, the images were not checked".into()),
+            None => self.warn(["without crictl or ctr, the images were not checked".into()]),
         }
     }
 
@@ -109,7 +172,7 @@ impl Checks {
         let Some((host, _)) = server else { return };
         let found = addresses(&host);
         let list = Vec::from_iter(found.iter().map(ToString::to_string)).join(", ");
-        self.warnings.extend(match &found[..] {
+        self.warn(match &found[..] {
             [] => Some(format!("the control-plane endpoint {host} does not resolve here")),
             [only] if is_virtual(&node.files, &node.layout(), *only) => None,
             [only] if is_local(*only) && !node.old_addresses.is_empty() && host == list => Some(
@@ -138,9 +201,9 @@ impl Checks {
         match version_of(&server).await {
             Ok(found) => self.etcd_version = Some(found.version),
             Err(_) if !program.is_file() && installed(&etcd.command.program).is_none() => {
-                self.problems.push(format!("{} is not installed", program.display()));
+                self.refuse([format!("{} is not installed", program.display())]);
             }
-            Err(_) => self.warnings.push(format!("{} tells no version", program.display())),
+            Err(_) => self.warn([format!("{} tells no version", program.display())]),
         }
     }
 
@@ -157,7 +220,7 @@ impl Checks {
             && is_absent(user).await
         {
             let user = user.escape_debug();
-            self.problems.push(format!("{name}.service runs as {user}: create that user"));
+            self.refuse([format!("{name}.service runs as {user}: create that user")]);
         }
         let mut users =
             BTreeSet::from_iter(node.files.writes.0.values().map(|file| file.user.clone()));
@@ -172,38 +235,20 @@ impl Checks {
         }
         for user in users {
             if is_absent(&user).await {
-                self.warnings.push(format!(
+                self.warn([format!(
                     "this machine lacks the user {}: create it first, or its files get another owner and its scripts do not run",
                     user.escape_debug()
-                ));
+                )]);
             }
         }
     }
 
     fn files(&mut self, node: &Prepared, now_ms: i64) {
-        let (found, omitted) =
-            (obstacles(node, now_ms), node.stored.iter().flat_map(omitted_files));
-        for file in omitted.filter(|file| !node.files.has(&file.path)) {
-            self.warnings.push(format!("{} is not in the vault: {}", file.path, file.reason));
-        }
-        for obstacle in found {
-            match obstacle {
-                Obstacle::Missing(path, Need::Required) => {
-                    self.problems.push(format!("{path} is missing: put your copy there"));
-                }
-                // kubeadm has asked for it already if a certificate is due.
-                Obstacle::Missing(_, Need::Signing) => {}
-                Obstacle::Missing(path, _) => self.warnings.push(format!("{path} is missing")),
-                Obstacle::Fault(text) => self.problems.push(text),
-            }
-        }
-        self.warnings.extend(invalid_files(node).into_iter().map(|(path, fault)| {
-            format!("the node will not start until {path} is corrected: {fault}")
-        }));
+        self.add(of_files(node, now_ms));
         let is_link = |path: &&String| {
             destination(&node.files.disk, path).is_ok_and(|real| real.is_symlink())
         };
-        self.warnings.extend(
+        self.warn(
             node.files
                 .writes
                 .0
@@ -211,8 +256,8 @@ impl Checks {
                 .filter(is_link)
                 .map(|path| format!("the link {path} becomes a plain file")),
         );
-        self.warnings.extend(node.layout().duplicates.iter().map(|path| duplicate(path)));
-        self.problems.extend(super::folders::absent_mounts(node));
+        self.warn(node.layout().duplicates.iter().map(|path| duplicate(path)));
+        self.refuse(super::folders::absent_mounts(node));
     }
 
     fn ports(&mut self, node: &Prepared) {
@@ -234,8 +279,7 @@ impl Checks {
         for (host, _) in
             places.iter().take(1).filter(|it| !addresses(&it.0).into_iter().any(is_local))
         {
-            self.problems
-                .push(format!("{host}, in etcd's peer URL, does not lead to this machine"));
+            self.refuse([format!("{host}, in etcd's peer URL, does not lead to this machine")]);
         }
         places.retain(|_| processes(is_etcd).is_empty());
         if let Some(api) = node.layout().api_server()
@@ -251,7 +295,7 @@ impl Checks {
             };
             // kubelet may have started its pod just now.
             if is_taken() && processes(|it| is_etcd(it) || it.runs("kube-apiserver")).is_empty() {
-                self.problems.push(format!("another program listens on port {port}"));
+                self.refuse([format!("another program listens on port {port}")]);
             }
         }
     }

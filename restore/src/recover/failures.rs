@@ -174,6 +174,11 @@ impl Pod {
     }
 }
 
+/// The end of a log file, for a message.
+pub(super) fn excerpt_of(path: &Path) -> String {
+    excerpt(tail(path).unwrap_or_default().lines())
+}
+
 fn is_overdue(since: SystemTime) -> bool {
     since.elapsed().is_ok_and(|waited| waited > SILENCE)
 }

@@ -76,8 +76,46 @@ pub struct Journal {
     /// The members whose data differed from this node's when it had started.
     #[serde(default)]
     pub(super) differing: Vec<String>,
+    /// What k3s or rke2 must make anew, in the order in which it is moved aside.
+    #[serde(default)]
+    pub(super) moves: Vec<Move>,
+    /// Whether k3s or rke2 only has to start now.
+    #[serde(default)]
+    pub(super) is_placed: bool,
     /// The paths that were written, and whether each existed.
     files: BTreeMap<PathBuf, bool>,
+}
+
+/// A folder or a file that is moved aside, by a recovery or by the steps that it has printed.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Move {
+    pub(super) from: PathBuf,
+    pub(super) to: PathBuf,
+    pub(super) existed: bool,
+}
+
+impl Move {
+    /// Whether `from` is no longer what it was.
+    pub(super) fn is_done(&self) -> bool {
+        self.to.exists() || !self.existed && self.from.exists()
+    }
+
+    pub(super) fn make(&self) -> Result<(), RecoverError> {
+        rename(&self.from, &self.to)
+    }
+
+    /// What has taken its place is kept too.
+    fn undo(&self) -> Result<(), RecoverError> {
+        if !self.is_done() {
+            return Ok(());
+        }
+        rename(&self.from, &swap::free_name(&self.to, "-undone"))?;
+        rename(&self.to, &self.from)
+    }
+}
+
+fn rename(from: &Path, to: &Path) -> Result<(), RecoverError> {
+    if from.exists() { DurableOps.rename(from, to).map_err(cannot("move", from)) } else { Ok(()) }
 }
 
 /// A unit before a recovery.
@@ -200,6 +238,10 @@ impl Journal {
         self.earlier_data_dirs.clone().into_iter().chain(last).collect()
     }
 
+    pub(super) fn written(&self) -> impl Iterator<Item = &PathBuf> {
+        self.files.keys()
+    }
+
     /// Whether a run has written and removed all the files of its plan.
     pub(super) fn has_written_files(&self) -> bool {
         !self.digests.is_empty()
@@ -283,6 +325,15 @@ impl Journal {
             }
         }
         self.save()
+    }
+
+    /// Puts back what was moved aside, the last first.
+    pub(super) fn undo_moves(&mut self) -> Result<(), RecoverError> {
+        while let Some(last) = self.moves.pop() {
+            last.undo()?;
+            self.save()?;
+        }
+        Ok(())
     }
 
     /// Puts every original back, and removes what had none.
@@ -476,6 +527,25 @@ mod tests {
         replace(&data.join("file"), 0o755, |new| fs::write(new, "")).unwrap();
         for path in [data.join("member/snap"), data.join("file"), data, log] {
             assert_eq!(label::of(&path, None).as_deref(), Some(LABEL), "{path:?}");
+        }
+    }
+
+    #[test]
+    fn moves_are_undone_however_far_each_run_has_come() {
+        for steps in 0..32 {
+            let (folder, is_done) = (tempfile::tempdir().unwrap(), |step| steps >> step & 1 == 1);
+            let (from, mut journal) = (folder.path().join("db"), Journal::next(folder.path(), 0));
+            is_done(4).then(|| fs::write(&from, "original").unwrap());
+            for run in 0..2 {
+                let to = from.with_extension(run.to_string());
+                journal.moves.push(Move { from: from.clone(), to, existed: from.exists() });
+                is_done(run).then(|| journal.moves[run].make().unwrap());
+                (is_done(run + 2) && !from.exists()).then(|| fs::write(&from, "new").unwrap());
+            }
+            // An undo was killed before it could note its first step.
+            journal.moves[1].undo().unwrap();
+            journal.undo_moves().unwrap();
+            assert_eq!(fs::read_to_string(&from).ok().as_deref(), is_done(4).then_some("original"));
         }
     }
 

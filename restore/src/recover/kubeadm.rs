@@ -10,7 +10,7 @@ use serde_yaml::Value;
 
 use super::addresses::{Addresses, route_to};
 use super::contents::{CONFIG_MAPS, Contents};
-use super::obstacles::expired_ca;
+use super::findings::expired_ca;
 use super::prepare::{Identity, Prepared};
 use super::probe::host_and_port;
 use super::services::{run, run_with};

@@ -91,7 +91,7 @@ impl ApiServerRecovery {
             plan.files =
                 planned_files(prepared, agent.as_ref().and_then(|agent| agent.binary.as_ref()))?;
             plan.steps = prepared.steps_around(Vec::new(), &checks, agent.as_ref(), false);
-            plan.warnings = [&prepared.warnings[..], &checks.warnings].concat();
+            plan.warnings = [&prepared.warnings[..], &checks.warnings()].concat();
         } else if let Some(agent) = &agent {
             plan.warnings.extend(agent.stoppage().await);
         }

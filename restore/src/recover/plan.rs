@@ -331,7 +331,7 @@ impl Survey {
 
     fn warnings(&self, way: Way, restore: &RestorePlan) -> Vec<String> {
         let node = &self.node.prepared;
-        let mut all = [&node.warnings[..], &self.checks.warnings].concat();
+        let mut all = [&node.warnings[..], &self.checks.warnings()].concat();
         let notes = restore.notes.iter().filter(|_| way != Way::Keep && way != Way::Join);
         let quota = restore.quota.note(restore.database_bytes).filter(|_| way != Way::Keep);
         all.extend(notes.chain(&quota).filter_map(Note::as_warning).map(str::to_owned));

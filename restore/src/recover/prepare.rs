@@ -15,7 +15,7 @@ use super::{RecoverError, failed};
 use crate::node::control_plane::coverage::{find_keys, keys_of};
 use crate::node::control_plane::encrypted::{Example, ids_of};
 use crate::node::control_plane::files::{Disk, Files, Planned};
-use crate::node::control_plane::layout::{KUBELET_FLAGS, Layout, host_of};
+use crate::node::control_plane::layout::{KUBELET_FLAGS, Layout, host_of, manifests_in};
 use crate::support::origin::Origin;
 use holdfast_kube::encryption::{Key, keys_in};
 use holdfast_kube::providers::{Providers, completed};
@@ -164,8 +164,7 @@ impl Prepared {
             })
             .map(str::to_owned);
         let agent = self.stored.iter().map(|stored| stored.agent_config.clone());
-        self.files
-            .entries(&layout.manifests)
+        manifests_in(&self.files, &layout.manifests, layout.server.as_ref())
             .into_iter()
             .chain(settings)
             .chain(agent)
@@ -263,7 +262,7 @@ impl Prepared {
         settings::set(&mut self.files, &self.host, ("initial-cluster-state", "existing"))
     }
 
-    fn replace_in(&mut self, path: &str, old: &str, new: &str) {
+    pub(super) fn replace_in(&mut self, path: &str, old: &str, new: &str) {
         if let Some(text) = self.files.text(path) {
             let changed = replace_word(&text, old, new);
             if changed != *text {

@@ -7,16 +7,14 @@ use holdfast_core::versions::EtcdVersion;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::proto::{Facts, NodeFiles};
 
-use super::obstacles::{Obstacle, invalid_files, obstacles};
+use super::findings::{Finding, ForStatus, has_excluded_settings, of_files};
 use super::prepare::{Prepared, is_pattern};
 use super::probe::host_and_port;
 use crate::node::control_plane::certificate::in_file;
 use crate::node::control_plane::collect::exclusions;
 use crate::node::control_plane::coverage::{Coverage, Expiry, StoredNodes, find_keys};
 use crate::node::control_plane::files::{Disk, FileSet, Files, is_below};
-use crate::node::control_plane::layout::{
-    Etcd, Layout, MANIFESTS, host_of, is_of_old_agent, omitted_files,
-};
+use crate::node::control_plane::layout::{Etcd, Layout, MANIFESTS, host_of};
 use crate::node::control_plane::needs::{Need, Needs};
 
 /// A certificate that ends within this time is reported.
@@ -103,67 +101,21 @@ impl Coverage {
         balancers
             .filter_map(|path| FileSet::of(stored).0.remove(&path))
             .for_each(|file| node.files.put(file));
-        let (name, layout, excluded) = (&stored.node, node.layout(), exclusions(stored));
+        let (name, layout, mut all) = (&stored.node, node.layout(), of_files(&node, now_ms));
         self.nodes.push(name.clone());
-        let lacking = omitted_files(stored).filter(|file| !file.is_vault_key);
-        self.missing
-            .extend(lacking.map(|file| format!("{} of {name} ({})", file.path, file.reason)));
-        if is_of_old_agent(stored) {
-            self.lacks(
-                format!("any file that the older agent of {name} leaves out (upgrade that agent)"),
-                true,
-            );
-        }
-        self.not_covered
-            .extend(stored.excluded.iter().map(|path| format!("your copy of {path} of {name}")));
-        // That is how kubeadm sets up a cluster with an external CA.
-        let has_external_ca = layout
-            .pod("kube-controller-manager")
-            .is_some_and(|pod| pod.flag("cluster-signing-key-file").is_none());
-        let mut found = obstacles(&node, now_ms);
-        found.extend(
-            node.set_cluster("new=https://new:2380")
-                .err()
-                .map(|error| Obstacle::Fault(error.to_string())),
-        );
-        for obstacle in found {
-            match obstacle {
-                Obstacle::Missing(path, _)
-                    if stored.omitted.iter().any(|file| file.path == path) => {}
-                Obstacle::Missing(path, _) if is_below(&path, &excluded) => {
-                    self.lacks(format!("your copy of {path} of {name}"), true);
-                }
-                Obstacle::Missing(_, Need::Signing) if has_external_ca => {
-                    self.lacks("new certificates from your external CA".to_owned(), true);
-                }
-                Obstacle::Missing(path, _) => self.lacks(format!("{path} of {name}"), false),
-                Obstacle::Fault(_) if has_excluded_settings(stored) => {}
-                Obstacle::Fault(text) => {
-                    self.lacks(format!("usable settings of {name} ({text})"), false);
-                }
-            }
-        }
-        self.missing.extend(
-            invalid_files(&node)
-                .into_iter()
-                .map(|(path, fault)| format!("a valid {path} of {name} ({fault})")),
-        );
-        if layout.api_server().is_some_and(|pod| pod.flag("etcd-servers-overrides").is_some()) {
-            self.lacks("the second etcd in --etcd-servers-overrides".to_owned(), true);
-        }
-        for profile in layout.pods.iter().filter_map(|(_, pod)| pod.apparmor_profile.as_ref()) {
-            self.lacks(format!("the AppArmor profile {} on {name}", profile.escape_debug()), true);
-        }
-        if let Some(etcd) = layout.etcd.as_ref().filter(|etcd| etcd.is_wrapped(&node.files)) {
-            self.lacks(
-                format!("whatever {} on {name} reads before it starts etcd", etcd.command.program),
-                true,
-            );
-        }
+        let unchangeable = node.set_cluster("new=https://new:2380").err();
+        all.extend(unchangeable.map(|error| Finding::fault(&node, error.to_string())));
         if let Some((urls, _)) = layout.etcd_of_api_server().filter(|_| layout.etcd.is_none())
             && (!node.is_memberless() || urls.iter().all(|url| is_local_proxy(url, facts)))
         {
-            self.lacks(format!("the etcd or proxy that {name} calls at {}", urls.join(",")), true);
+            all.push(Finding::Proxy(urls.join(",")));
+        }
+        for finding in all {
+            match finding.weight().0 {
+                ForStatus::Nothing => {}
+                ForStatus::NotCovered => self.lacks(finding.lack(name), true),
+                ForStatus::Missing => self.lacks(finding.lack(name), false),
+            }
         }
         self.expiring.extend(expiring(stored, &layout, now_ms));
     }
@@ -239,15 +191,6 @@ fn is_local_proxy(url: &String, facts: &Facts) -> bool {
     };
     host_and_port(url).is_some_and(|(host, _)| is_loopback(&host))
         && !facts.members.iter().any(|member| member.client_urls.contains(url))
-}
-
-/// No stored file tells of such a file, and what it sets is not known.
-fn has_excluded_settings(node: &NodeFiles) -> bool {
-    let (files, layout) = (FileSet::of(node), Layout::of(node));
-    let (named, settings) = (Needs::of(&files, &layout).paths, layout.services());
-    node.excluded.iter().any(|path| {
-        !named.contains_key(path) || settings.iter().any(|service| service.paths.contains(path))
-    })
 }
 
 fn expiring(node: &NodeFiles, layout: &Layout, now_ms: i64) -> Vec<Expiry> {

@@ -71,7 +71,7 @@ pub fn installed(program: &str) -> Option<PathBuf> {
 pub struct Services {
     /// Whether kubelet runs static pods of it.
     pub has_kubelet: bool,
-    /// The unit of etcd, if it has one.
+    /// The unit of etcd, or of k3s or rke2.
     pub etcd_unit: Option<String>,
     /// `--data-dir` in the pod of etcd, which tells its process from others.
     pub pod_data_dir: Option<String>,
@@ -80,6 +80,12 @@ pub struct Services {
 impl Services {
     /// Those of a layout.
     pub fn of(layout: &Layout) -> Services {
+        if let Some(server) = &layout.server {
+            // The pods of rke2 outlive its unit. Its etcd has its settings in a file.
+            let pod_data_dir = (server.name == "rke2").then(String::new);
+            let etcd_unit = Some(server.service.unit.clone());
+            return Services { has_kubelet: false, etcd_unit, pod_data_dir };
+        }
         let in_pod = layout.etcd.as_ref().filter(|etcd| etcd.unit.is_none());
         Services {
             has_kubelet: in_pod.is_some() || layout.api_server().is_some(),
@@ -98,12 +104,16 @@ impl Services {
     /// # Errors
     /// systemctl fails, or a process outlasts SIGKILL.
     pub async fn stop(&self, with_etcd: bool) -> Result<(), RecoverError> {
+        let is_of_kubernetes = |process: &Command| KUBERNETES.iter().any(|name| process.runs(name));
         if self.has_kubelet {
             stop_unit("kubelet").await?;
-            end(|it| KUBERNETES.iter().any(|name| it.runs(name)), STATELESS_GRACE).await?;
+            end(is_of_kubernetes, STATELESS_GRACE).await?;
         }
         if let Some(unit) = self.etcd_unit.as_ref().filter(|_| with_etcd) {
             stop_unit(unit).await?;
+            if self.pod_data_dir.is_some() {
+                end(is_of_kubernetes, STATELESS_GRACE).await?;
+            }
         }
         if with_etcd {
             end(|it| self.is_etcd_pod(it), ETCD_GRACE).await?;

@@ -210,6 +210,23 @@ impl<'a> Steps<'a> {
         Ok(())
     }
 
+    pub(super) async fn read_secrets(&mut self, api: &ApiServer) {
+        let reads = async || api.reads_secrets().await;
+        match wait_for("the API server to read Secrets", ENDPOINT, reads).await {
+            Ok(count) => self.done(&format!("it reads {}", text::count(count, "Secret"))),
+            Err(error) => self.outcome.pending.push(error.to_string()),
+        }
+    }
+
+    pub(super) async fn back_up(&mut self, agent: Option<&Agent>) {
+        let Some(agent) = agent else { return };
+        let is_new = matches!(self.journal.way, Some((Way::Restore | Way::Survivor, _)));
+        match agent.back_up_and_start(is_new).await {
+            Ok(()) => self.done("backups run"),
+            Err(error) => self.outcome.pending.push(format!("backups do not run: {error}")),
+        }
+    }
+
     /// Waits for Kubernetes, and starts the backups.
     pub(super) async fn finish(
         &mut self,
@@ -231,22 +248,9 @@ impl<'a> Steps<'a> {
                 let known = api.renewal(&lease).await.unwrap_or_default();
                 leases.push((who, lease, known));
             }
-            match wait_for("the API server to read Secrets", ENDPOINT, async || {
-                api.reads_secrets().await
-            })
-            .await
-            {
-                Ok(count) => self.done(&format!("it reads {}", text::count(count, "Secret"))),
-                Err(error) => self.outcome.pending.push(error.to_string()),
-            }
+            self.read_secrets(api).await;
         }
-        if let Some(agent) = agent {
-            let is_new = matches!(self.journal.way, Some((Way::Restore | Way::Survivor, _)));
-            match agent.back_up_and_start(is_new).await {
-                Ok(()) => self.done("backups run"),
-                Err(error) => self.outcome.pending.push(format!("backups do not run: {error}")),
-            }
-        }
+        self.back_up(agent).await;
         let Some(api) = &api else { return Ok(()) };
         let renewed =
             leases.iter().map(|(who, lease, known)| api.wait_renewed((who, lease), known));

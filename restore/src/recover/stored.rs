@@ -6,22 +6,18 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_vault::proto::{NodeFile, NodeFiles};
+use holdfast_vault::proto::{NodeFile, NodeFiles, NodeFolder};
 
 use super::journal::{Journal, owner};
 use super::prepare::Prepared;
 use super::{RecoverError, folders};
 use crate::node::control_plane::certificate::{Certificate, in_file};
-use crate::node::control_plane::collect::{AGENT_UNIT, exclusions};
-use crate::node::control_plane::files::{
-    FileSet, Files, is_below, matching, private_file, resolve,
-};
+use crate::node::control_plane::changes::changes;
+use crate::node::control_plane::collect::AGENT_UNIT;
+use crate::node::control_plane::files::{FileSet, Files, is_below, private_file, resolve};
 use crate::node::control_plane::layout::{Etcd, Layout, Service, is_of_old_agent};
 use crate::node::control_plane::needs::{Needs, is_addition};
 use crate::node::control_plane::unit::{Unit, is_enabled, is_packaged};
-
-const OLD_AGENT: &str = "an older agent has stored these files, without scripts and without the \
-    modes of directories. Every user can enter a new directory, so check those with private keys";
 
 /// The certificate of a CA that both have, with different keys.
 pub(super) fn other_ca(stored: &NodeFiles, other: &dyn Files) -> Option<String> {
@@ -64,9 +60,6 @@ impl Prepared {
         self.warnings.extend(self.foreign_token().map(|path| {
             format!("{path} is not the vault's token. This machine's token and settings are replaced, so make sure that it serves no other cluster")
         }));
-        if replaces && is_of_old_agent(&stored) {
-            self.warnings.push(OLD_AGENT.to_owned());
-        }
         self.choose_units(&layout, &present, replaces);
         self.files.folders = folders::plan(&disk, &stored, replaces);
 
@@ -101,12 +94,13 @@ impl Prepared {
             }
         }
         if self.files_at_ms.is_some() && !continued.is_some_and(Journal::has_written_files) {
-            self.remove_additions(&stored, &layout, &present);
+            self.remove_additions(&stored);
         }
         for service in layout.services() {
             self.add_unit(&files, &service, replaces, &kept);
         }
         self.add_logs();
+        self.spare_folders_of_server();
         let absent = layout
             .balancers
             .iter()
@@ -191,20 +185,35 @@ impl Prepared {
     }
 
     /// Drop-ins and manifests that came later would go on taking effect.
-    fn remove_additions(&mut self, stored: &NodeFiles, then: &Layout, present: &Layout) {
-        let mut known = exclusions(stored);
-        known.extend(stored.files.iter().map(|file| file.path.clone()));
-        known.extend(stored.omitted.iter().map(|file| file.path.clone()));
-        let settings = present.services().into_iter().flat_map(|service| service.paths);
-        let manifests =
-            present.pods.iter().map(|(path, _)| path).chain(&present.duplicates).cloned();
-        let drop_ins = settings.chain(manifests).filter(|path| is_addition(present, path));
-        let patterns = then.includes().filter(|_| !is_of_old_agent(stored));
-        let included = patterns.flat_map(|pattern| matching(&self.files.disk, pattern));
-        let is_new = |path: &String| {
-            !is_packaged(path) && !is_below(path, &known) && !is_agents(stored, path)
+    fn remove_additions(&mut self, stored: &NodeFiles) {
+        let layout = self.layout();
+        let settings = Vec::from_iter(layout.services().into_iter().flat_map(|unit| unit.paths));
+        // The agent of an earlier release has not looked there.
+        let was_stored = |path: &String| match &layout.server {
+            _ if settings.contains(path) => true,
+            Some(server) if is_below(path, &[server.agent_path("")]) => {
+                stored.folders.iter().any(|folder| folder.path == layout.manifests)
+            }
+            _ => !is_of_old_agent(stored) || is_below(path, &[&layout.manifests]),
         };
-        self.files.removed = drop_ins.chain(included).filter(is_new).collect();
+        let added =
+            changes(stored, &self.files, false).into_iter().filter(|one| one.kind == "added");
+        let is_due = |path: &String| {
+            is_addition(&layout, path) && was_stored(path) && !is_agents(stored, path)
+        };
+        self.files.removed = added.map(|change| change.path).filter(is_due).collect();
+    }
+
+    /// k3s and rke2 make their folders from the data, and refuse files there that do not fit.
+    pub(super) fn spare_folders_of_server(&mut self) {
+        let Some(server) = self.layout().server else { return };
+        self.files.writes.0.retain(|path, _| !server.owns(path));
+        self.files.removed.retain(|path| !server.owns(path));
+        let is_linked = |folder: &NodeFolder| !folder.link.is_empty();
+        let is_kept = |folder: &NodeFolder| {
+            server.own_folders().contains(&folder.path) && (is_linked(folder) || folder.is_mount)
+        };
+        self.files.folders.retain(|folder| !server.owns(&folder.path) || is_kept(folder));
     }
 
     /// A unit among the packages' may have been written or edited by hand. It comes back if the

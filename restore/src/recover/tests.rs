@@ -233,6 +233,57 @@ fn earlier_files_of_another_node_or_cluster_are_only_for_a_new_machine() {
 }
 
 #[test]
+fn nothing_is_written_to_the_folders_that_k3s_makes_and_no_file_is_promised_there() {
+    let judge = |name: &str| {
+        let path = format!("/var/lib/rancher/k3s/server/tls/{name}");
+        let stored = collected(&[
+            ("/var/lib/rancher/k3s/server/token", "one"),
+            ("/etc/rancher/k3s/config.yaml", &format!("kube-apiserver-arg: oidc-ca-file={path}")),
+            (&path, "a CA"),
+        ]);
+        let node = Machine::with(&[]).plan(&stored, None, None);
+        assert!(stored.files.iter().any(|file| file.path == path) && !node.files.has(&path));
+        assert!(node.files.folders.iter().all(|folder| !folder.path.contains("/tls")));
+        format!("{:?}", super::findings::of_files(&node, 0))
+    };
+    assert_eq!(judge("server-ca.crt"), "[]");
+    assert!(judge("oidc.crt").contains("keep it elsewhere"));
+}
+
+#[test]
+fn earlier_files_remove_a_drop_in_of_a_subfolder_but_no_pod_that_was_not_looked_for() {
+    let removed = |mut stored: NodeFiles, files: &[(&str, &str)], has_looked: bool| {
+        stored.folders.retain(|folder| has_looked || !folder.path.contains("/agent"));
+        Machine::with(files).plan(&stored, Some(1), None).files.removed.len()
+    };
+    let kubeadm = [
+        (API_SERVER, &*pod("kube-apiserver", "")),
+        ("/etc/default/kubelet", "KUBELET_EXTRA_ARGS=--config-dir=/etc/more"),
+        ("/etc/more/site/10.conf", ""),
+        ("/etc/more/site/20.conf", ""),
+    ];
+    assert_eq!(removed(collected(&kubeadm[..3]), &kubeadm, true), 1);
+    let k3s = [
+        ("/var/lib/rancher/k3s/server/token", "one"),
+        ("/var/lib/rancher/k3s/agent/pod-manifests/.keep", ""),
+        ("/var/lib/rancher/k3s/agent/pod-manifests/vip.yaml", &*pod("kube-vip", "")),
+    ];
+    assert_eq!([true, false].map(|looked| removed(collected(&k3s[..2]), &k3s, looked)), [1, 0]);
+}
+
+#[test]
+fn etcd_must_own_a_key_that_only_its_owner_may_read() {
+    let unit = format!("User=etcd\n{} --key-file=/etc/key", UNIT.1);
+    let mut stored = collected(&[(UNIT.0, &unit), (SETTINGS, CONFIGURED), ("/etc/key", "")]);
+    for (user, uid, faults) in [("etcd", 901, 0), ("kube", 902, 1), ("root", 0, 1)] {
+        let key = stored.files.iter_mut().find(|file| file.path == "/etc/key").unwrap();
+        (key.user, key.uid, key.mode) = (user.to_owned(), uid, 0o600);
+        let node = Machine::with(&[]).plan(&stored, None, None);
+        assert_eq!(super::findings::invalid_files(&node).len(), faults, "{user}");
+    }
+}
+
+#[test]
 fn a_drop_in_is_removed_after_a_killed_run_but_not_after_a_correction() {
     let (drop_in, files) =
         ("/etc/systemd/system/etcd.service.d/own.conf", [UNIT, (SETTINGS, CONFIGURED)]);
@@ -260,7 +311,7 @@ fn a_broken_manifest_gives_way_to_the_stored_one() {
     let node = machine.plan(&stored, None, None);
     assert_eq!(*node.files.text(API_SERVER).unwrap(), manifest);
     assert!(
-        matches!(&super::obstacles::invalid_files(&node)[..], [(path, _)] if path.ends_with("config.yaml"))
+        matches!(&super::findings::invalid_files(&node)[..], [(path, _)] if path.ends_with("config.yaml"))
     );
 }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::decide::Way;
-use super::journal::{self, Journal, State, Swaps};
+use super::journal::{self, Journal, Move, State, Swaps};
 use super::services::{run, start_unit, stop_unit};
 use super::{RecoverError, failed};
 use crate::member::swap::{self, DurableOps, Place};
@@ -72,6 +72,8 @@ impl Undo {
     pub async fn execute(self, now_ms: i64) -> Result<Vec<String>, RecoverError> {
         let mut journal = self.journal;
         journal.state = State::Undoing;
+        // The operator may have carried out the printed steps.
+        journal.spares_etcd &= !journal.moves.iter().any(Move::is_done);
         journal.save()?;
         let (services, mut said) = (journal.services.clone(), Vec::new());
         for (unit, before) in &journal.units {
@@ -85,6 +87,7 @@ impl Undo {
             }
         }
         services.stop(!journal.spares_etcd).await?;
+        journal.undo_moves()?;
         for (dir, before) in
             journal.data_dirs().iter().filter(|(dir, _)| dir.with_file_name("").exists())
         {

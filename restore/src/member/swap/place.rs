@@ -193,7 +193,7 @@ pub(super) fn suffixed(path: &Path, suffix: &str) -> PathBuf {
     PathBuf::from(name)
 }
 
-pub(super) fn free_name(target: &Path, suffix: &str) -> PathBuf {
+pub(crate) fn free_name(target: &Path, suffix: &str) -> PathBuf {
     let first = suffixed(target, suffix);
     let others = (2..1000).map(|n| suffixed(target, &format!("{suffix}-{n}")));
     std::iter::once(first.clone()).chain(others).find(|path| !exists(path)).unwrap_or(first)

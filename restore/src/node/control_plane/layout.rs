@@ -143,6 +143,17 @@ impl Service {
     }
 }
 
+/// kubelet reads every file in its folder that is not hidden. A server writes its own pods again.
+pub(crate) fn manifests_in(
+    files: &dyn Files,
+    folder: &str,
+    server: Option<&Server>,
+) -> Vec<String> {
+    let mut paths = files.entries(folder);
+    paths.retain(|path| !path.contains("/.") && !server.is_some_and(|server| server.writes(path)));
+    paths
+}
+
 /// Removes the manifests that define a pod again, and returns them. The file that is named after
 /// the pod counts, else the first.
 fn take_duplicates(pods: &mut Vec<(String, Command)>) -> Vec<String> {
@@ -200,14 +211,17 @@ impl Layout {
             .map(|folder| resolve("/", &folder))
             .filter(|folder| !files.entries(folder).is_empty());
         let folder = named.unwrap_or_else(|| MANIFESTS.to_owned());
-        // kubelet reads every file there that is not hidden.
-        let manifests = files.entries(&folder).into_iter().filter(|path| !path.contains("/."));
         let containers = |path: String| {
             let found = files.content(&path).and_then(|content| Command::of_pod(&content).ok());
             found.into_iter().flatten().map(move |command| (path.clone(), command))
         };
-        let mut pods: Vec<_> = manifests.flat_map(containers).collect();
-        let duplicates = take_duplicates(&mut pods);
+        let read_pods = |folder: &str, server| {
+            let mut pods = Vec::from_iter(
+                manifests_in(files, folder, server).into_iter().flat_map(containers),
+            );
+            (take_duplicates(&mut pods), pods)
+        };
+        let (duplicates, pods) = read_pods(&folder, None);
         let runs_etcd = |(path, command): &&(String, Command)| {
             command.runs("etcd") || *path == format!("{folder}/etcd.yaml")
         };
@@ -220,8 +234,16 @@ impl Layout {
         let has_api_server = pods.iter().any(|(_, command)| command.runs(KUBERNETES[0]));
         let has_pods = has_api_server || in_pod.is_some();
         let server = Server::find(files, host).filter(|_| !has_pods);
+        let ((duplicates, pods), folder) = match &server {
+            Some(server) => {
+                let folder = server.agent_path("pod-manifests");
+                (read_pods(&folder, Some(server)), folder)
+            }
+            None => ((duplicates, pods), folder),
+        };
+        let has_endpoint = has_api_server || server.is_some();
         let balancer = |(name, config): &(&str, &str)| {
-            let is_used = has_api_server && (files.runs_unit(name) || is_enabled(files, name));
+            let is_used = has_endpoint && (files.runs_unit(name) || is_enabled(files, name));
             Some(Service::balancer(
                 files,
                 Unit::find(files, name, host).filter(|_| is_used)?,

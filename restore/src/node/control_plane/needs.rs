@@ -14,7 +14,7 @@ use super::collect::AGENT_UNIT;
 use super::files::{Files, is_below, matches_wildcard, resolve};
 use super::layout::{
     AUTHORITIES, Etcd, KUBELET_CONFIG, KUBELET_FILES, KUBELET_FLAGS, KUBERNETES, Layout,
-    NODE_PASSWORD, PKI, Service,
+    NODE_PASSWORD, PKI, Service, manifests_in,
 };
 use crate::node::Command;
 
@@ -30,10 +30,11 @@ const INPUTS: [&str; 6] = ["file", "config", "certificate", "-key", "-ca", "conf
 const OUTPUTS: [&str; 9] =
     ["log", "logfile", "pid", "pidfile", "lock", "write", "output", "bootstrap", "state"];
 /// The fields by which configuration files name further files.
-const REFERENCES: [&str; 17] = [
+const REFERENCES: [&str; 18] = [
     // Admission, authorization and egress of the API server.
     "path",
     "kubeConfigFile",
+    "staticManifestsDir",
     "caBundle",
     "clientCert",
     "clientKey",
@@ -135,7 +136,10 @@ pub(crate) fn is_addition(layout: &Layout, path: &str) -> bool {
     let folder = resolve(path, ".");
     let is_core =
         KUBERNETES.iter().chain(&["etcd"]).any(|name| path.ends_with(&format!("/{name}.yaml")));
+    // kubelet also reads the folders below this one.
+    let drop_ins = layout.kubelet.as_ref().and_then(|kubelet| kubelet.command.file("config-dir"));
     extension(&folder) == "d"
+        || extension(path) == "conf" && is_below(path, drop_ins.as_slice())
         || folder == layout.manifests && !is_core
         || layout.includes().any(|pattern| matches_wildcard(pattern, path))
 }
@@ -185,9 +189,17 @@ impl<'a> Needs<'a> {
             }
         }
         if layout.kubelet.is_some() {
+            needs.tree(&layout.manifests, Need::Optional, 1);
             needs.static_pods(layout);
+            needs.kubeadm(layout);
         }
         if let Some(server) = &layout.server {
+            needs.folders.insert(layout.manifests.clone());
+            let manifests = manifests_in(files, &layout.manifests, Some(server));
+            for path in manifests.iter().chain(&server.templates(files)) {
+                needs.tree(path, Need::Optional, 1);
+            }
+            needs.static_pods(layout);
             needs.add(&server.path("token"), Need::Required);
             needs.add(&server.encryption_file(), Need::Reference);
             needs.add(NODE_PASSWORD, Need::Optional);
@@ -234,7 +246,6 @@ impl<'a> Needs<'a> {
     }
 
     fn static_pods(&mut self, layout: &Layout) {
-        self.tree(&layout.manifests, Need::Optional, 1);
         let root = layout.kubelet.as_ref().and_then(|kubelet| kubelet.command.file("root-dir"));
         let root = root.as_deref().unwrap_or("/var/lib/kubelet");
         for (path, command) in layout.pods.iter().filter(|(path, _)| !path.contains(AGENT_UNIT)) {
@@ -248,7 +259,10 @@ impl<'a> Needs<'a> {
                 self.add(&format!("{root}/seccomp/{profile}"), need);
             }
         }
-        // What kubeadm reads when it renews certificates or upgrades the node.
+    }
+
+    /// What kubeadm reads when it renews certificates or upgrades the node.
+    fn kubeadm(&mut self, layout: &Layout) {
         self.tree(&layout.pki(), Need::Optional, 2);
         self.folders.insert(PKI.to_owned());
         let mut kubeconfigs = self.files.entries("/etc/kubernetes");
@@ -299,9 +313,11 @@ impl<'a> Needs<'a> {
     fn mount(&mut self, command: &Command, source: &Path, outputs: &[String], need: Need) {
         let path = resolve("/", &source.to_string_lossy());
         let kind = command.volume_types.get(source).map_or("", String::as_str);
-        let is_data =
-            !path.starts_with("/etc/") && command.read_only.iter().all(|(_, own)| own != source);
-        let is_written = is_log(&path) || outputs.iter().any(|output| is_below(output, &[&path]));
+        let is_writable = command.read_only.iter().all(|(_, own)| own != source);
+        let is_data = !path.starts_with("/etc/") && is_writable;
+        let is_written = is_log(&path)
+            || is_writable && names_log(&path)
+            || outputs.iter().any(|output| is_below(output, &[&path]));
         let is_program =
             self.files.content(&path).is_some_and(|content| content.starts_with(b"\x7fELF"));
         if is_written && kind == "File" && !is_systems(&path) {
@@ -423,7 +439,8 @@ impl<'a> Needs<'a> {
         let is_text = |content: bytes::Bytes| {
             !content.contains(&0) || read_text(&content).is_ok_and(|text| !text.contains('\0'))
         };
-        !is_systems(path) && !is_log(path) && self.files.content(path).is_some_and(is_text)
+        let may_be_log = is_log(path) || names_log(path) && !path.starts_with("/etc/");
+        !is_systems(path) && !may_be_log && self.files.content(path).is_some_and(is_text)
     }
 
     /// A script that the operator has written. Other programs are installed, not stored.
@@ -509,7 +526,12 @@ fn is_ca_bundle(path: &str) -> bool {
         .any(|end| path.ends_with(end))
 }
 
+/// A pod that ships logs mounts them read-only, as it does its settings.
 fn is_log(path: &str) -> bool {
+    is_below(path, &["/var/log"]) || extension(path) == "log" || path.contains(".log.")
+}
+
+fn names_log(path: &str) -> bool {
     path.split(['/', '.']).any(|part| part == "log" || part == "logs")
 }
 
