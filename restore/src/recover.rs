@@ -1,57 +1,33 @@
 //! Brings a control-plane node back, from the vault and from what is left of its cluster.
 //!
-//! It looks first, and changes nothing while it does: [`contents`] reads the vault's state,
-//! [`prepare`] works out the node's files, [`probe`] and [`local`] ask the members. [`decide`] is a
-//! pure function of what was seen. [`plan`] adds the checks and can be printed, and [`execute`]
-//! carries it out with the restore, the swap and the growth of this crate.
+//! Each part may use those before it: [`contents`] reads the vault's state, [`decide`] is a pure
+//! function of what was seen, `machine` calls programs and members, `files` works out the node's
+//! files, and `look` asks the members. [`plan`] can be printed. Only [`execute`] changes the node,
+//! with the restore, the swap and the growth of this crate.
 //!
 //! Every run looks again, so a run after a killed one finishes the work. The [`journal`] keeps what
 //! was replaced, for [`undo`], and tells what the operator has corrected since. [`distribution`]
 //! and [`memberless`] serve the nodes whose data is not ours to place.
 
-mod addresses;
-mod agreement;
-pub(crate) mod api_server;
-mod checks;
-mod choice;
 pub mod contents;
-mod damage;
 pub mod decide;
-pub mod distribution;
-mod earlier;
-pub mod elsewhere;
 pub mod execute;
-mod failures;
-mod file;
-mod findings;
-mod folders;
-pub mod installation;
-pub mod journal;
-mod kubeadm;
-mod lineages;
-mod local;
-pub mod memberless;
+mod files;
+mod look;
+mod machine;
 pub mod plan;
-pub mod prepare;
-mod probe;
-mod rehearsal;
-mod root_user;
-pub mod services;
-mod settings;
-mod stage;
-mod steps;
-pub mod stopped;
-mod stored;
-pub mod survey;
-mod survivor;
-pub mod undo;
 
+pub use execute::{distribution, memberless, undo};
+pub(crate) use files::api_server;
+pub use files::{installation, journal, prepare};
+pub use look::earlier::stored_node;
+pub use look::{elsewhere, stopped, survey};
 #[doc(hidden)]
-pub use addresses::is_local_url;
-pub use earlier::stored_node;
+pub use machine::addresses::is_local_url;
 #[doc(hidden)]
-pub use probe::client_urls;
-pub use probe::versions;
+pub use machine::probe::client_urls;
+pub use machine::probe::versions;
+pub use machine::services;
 
 use std::path::{Path, PathBuf};
 

@@ -3,13 +3,14 @@
 use super::source::Source;
 
 /// Each part may use those before it. The same order as in each `lib.rs`.
-const LAYERS: [(&str, &str); 3] = [
+const LAYERS: [(&str, &str); 4] = [
     ("agent/src/", "stop config etcd vaults report context log stores snapshot care daemon"),
     ("vault/src/", "boxed proto format store chain data open maintain"),
     (
         "restore/src/",
         "support node database read member grow objects revert salvage recover verify",
     ),
+    ("restore/src/recover/", "contents decide machine files look plan execute tests"),
 ];
 
 /// The uses of a later part, and the parts that are not in the table. A path through a re-export of
@@ -32,10 +33,14 @@ fn breaches_in(sources: &[Source], folder: &str, parts: &str) -> Vec<String> {
         };
         // A path that leaves the part begins with `crate::`, or with one `super::` too many.
         let upward = "super::".repeat(path.matches('/').count() + 1);
-        for start in ["crate::", &upward] {
+        let module = folder.split_once("src/").unwrap().1.replace('/', "::");
+        for start in [&format!("crate::{module}"), &upward] {
             for rest in source.product().split(start).skip(1) {
                 let used = rest.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap();
-                if place(used).is_none_or(|used| used > own) {
+                // The parts of a module share its error type, and the functions that make one.
+                let is_shared =
+                    !module.is_empty() && ["", "RecoverError", "cannot", "failed"].contains(&used);
+                if !is_shared && place(used).is_none_or(|used| used > own) {
                     complaints.push(format!("{} must not use {start}{used}", source.name));
                 }
             }
@@ -64,4 +69,7 @@ fn a_use_of_a_later_part_is_found() {
     assert_eq!(breaches(&[file("agent/src/other.rs", "")]).len(), 1);
     assert_eq!(breaches(&[file("vault/src/chain/gap.rs", "crate::data::log::Log")]).len(), 1);
     assert_eq!(breaches(&[file("restore/src/read/state.rs", "crate::plan::Host")]).len(), 1);
+    for text in ["crate::recover::look::survey::Node", "crate::recover::survey::Node"] {
+        assert_eq!(breaches(&[file("restore/src/recover/files/stored.rs", text)]).len(), 1);
+    }
 }

@@ -3,6 +3,12 @@
 //! The files come before the data, so that a machine that boots in between starts no empty cluster.
 //! Each step can be repeated.
 
+pub mod distribution;
+pub(super) mod failures;
+pub mod memberless;
+pub(super) mod steps;
+pub mod undo;
+
 use std::time::Duration;
 
 use holdfast_api::client::Client;
@@ -10,16 +16,18 @@ use holdfast_api::etcdserverpb::Member;
 use holdfast_vault::snapshot::ReadOptions;
 use serde::Serialize;
 
-use super::damage::Damage;
-use super::decide::{Other, Way, has_other_data, shares_url};
-use super::plan::Recovery;
-use super::probe::{connection, host_and_port, with_endpoints};
-use super::services::wait_for;
-use super::steps::{START, Steps, write_files};
-use super::{RecoverError, agreement, failed, local};
+use self::steps::{START, Steps, write_files};
 use crate::database::rebuild::RebuildSpec;
 use crate::grow::{self, GrowDeadlines, GrowRequest, MemberStart, StartError, Starter};
 use crate::member::plan::{BumpChoice, BumpDecision};
+use crate::recover::decide::{Other, Way, has_other_data, shares_url};
+use crate::recover::look::agreement;
+use crate::recover::look::damage::Damage;
+use crate::recover::look::local;
+use crate::recover::machine::probe::{connection, host_and_port, with_endpoints};
+use crate::recover::machine::services::wait_for;
+use crate::recover::plan::Recovery;
+use crate::recover::{RecoverError, failed};
 
 /// How long a member waits for the others.
 const QUORUM: Duration = Duration::from_secs(45);

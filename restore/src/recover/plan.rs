@@ -9,16 +9,6 @@ use holdfast_vault::Vault;
 use holdfast_vault::proto::{HighWater, NodeFiles};
 use serde::Serialize;
 
-use super::api_server::ApiServer;
-use super::checks::{Checks, duplicate, minor};
-use super::decide::{Decision, Seen, Way};
-use super::installation::Agent;
-use super::journal::destination;
-use super::prepare::Prepared;
-use super::probe::connection;
-use super::services::{Services, processes};
-use super::survey::Survey;
-use super::{RecoverError, agreement, failed, file};
 use crate::grow::{MemberStart, NewMember};
 use crate::member::plan::{Host, PlannedSnapshot, RestorePlan, RestoreRequest, need_bytes};
 use crate::node::Command;
@@ -28,6 +18,18 @@ use crate::node::control_plane::layout::{KUBERNETES, Layout};
 use crate::node::control_plane::needs::{Need, Needs};
 use crate::read::point;
 use crate::read::select::Selected;
+use crate::recover::decide::{Decision, Seen, Way};
+use crate::recover::files::api_server::ApiServer;
+use crate::recover::files::checks::{Checks, duplicate, minor};
+use crate::recover::files::installation::Agent;
+use crate::recover::files::journal::destination;
+use crate::recover::files::prepare::Prepared;
+use crate::recover::look::agreement;
+use crate::recover::look::file;
+use crate::recover::look::survey::Survey;
+use crate::recover::machine::probe::connection;
+use crate::recover::machine::services::{Services, processes};
+use crate::recover::{RecoverError, failed};
 use crate::support::note::{Note, WARNING};
 use crate::support::text;
 
@@ -259,7 +261,7 @@ impl Survey {
         }
         let own = self.new_member();
         let mut others = decision.members.clone();
-        others.retain(|it| !super::decide::shares_url(&it.peer_urls, &own.peer_urls));
+        others.retain(|it| !crate::recover::decide::shares_url(&it.peer_urls, &own.peer_urls));
         let cluster = MemberStart::of(&own, 0, &others).initial_cluster;
         self.node.prepared.set_cluster(&cluster)
     }

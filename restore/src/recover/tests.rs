@@ -5,15 +5,15 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 
 use holdfast_vault::proto::{Facts, NodeFiles, OmittedFile};
 
-use super::addresses::Addresses;
-use super::earlier::check_owner;
-use super::folders::absent_mounts;
-use super::journal::Journal;
-use super::prepare::{Identity, Prepared};
-use super::steps::write_files;
 use crate::node::control_plane::coverage::{Coverage, StoredNodes};
 use crate::node::control_plane::files::{Disk, Files};
 use crate::node::control_plane::tests::{Machine, collected};
+use crate::recover::execute::steps::write_files;
+use crate::recover::files::folders::absent_mounts;
+use crate::recover::files::journal::Journal;
+use crate::recover::files::prepare::{Identity, Prepared};
+use crate::recover::look::earlier::check_owner;
+use crate::recover::machine::addresses::Addresses;
 
 const API_SERVER: &str = "/etc/kubernetes/manifests/kube-apiserver.yaml";
 const SETTINGS: &str = "/etc/default/etcd";
@@ -244,7 +244,7 @@ fn nothing_is_written_to_the_folders_that_k3s_makes_and_no_file_is_promised_ther
         let node = Machine::with(&[]).plan(&stored, None, None);
         assert!(stored.files.iter().any(|file| file.path == path) && !node.files.has(&path));
         assert!(node.files.folders.iter().all(|folder| !folder.path.contains("/tls")));
-        format!("{:?}", super::findings::of_files(&node, 0))
+        format!("{:?}", crate::recover::files::findings::of_files(&node, 0))
     };
     assert_eq!(judge("server-ca.crt"), "[]");
     assert!(judge("oidc.crt").contains("keep it elsewhere"));
@@ -279,7 +279,7 @@ fn etcd_must_own_a_key_that_only_its_owner_may_read() {
         let key = stored.files.iter_mut().find(|file| file.path == "/etc/key").unwrap();
         (key.user, key.uid, key.mode) = (user.to_owned(), uid, 0o600);
         let node = Machine::with(&[]).plan(&stored, None, None);
-        assert_eq!(super::findings::invalid_files(&node).len(), faults, "{user}");
+        assert_eq!(crate::recover::files::findings::invalid_files(&node).len(), faults, "{user}");
     }
 }
 
@@ -311,7 +311,7 @@ fn a_broken_manifest_gives_way_to_the_stored_one() {
     let node = machine.plan(&stored, None, None);
     assert_eq!(*node.files.text(API_SERVER).unwrap(), manifest);
     assert!(
-        matches!(&super::findings::invalid_files(&node)[..], [(path, _)] if path.ends_with("config.yaml"))
+        matches!(&crate::recover::files::findings::invalid_files(&node)[..], [(path, _)] if path.ends_with("config.yaml"))
     );
 }
 

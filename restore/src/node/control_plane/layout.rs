@@ -14,6 +14,8 @@ use crate::node::Command;
 pub const MANIFESTS: &str = "/etc/kubernetes/manifests";
 /// Where kubeadm keeps certificates, unless its configuration names another folder.
 pub const PKI: &str = "/etc/kubernetes/pki";
+/// The kubeconfig of the cluster's administrator.
+pub(crate) const ADMIN: &str = "/etc/kubernetes/admin.conf";
 /// What kubeadm cannot make again, below that folder. The last two are for stacked etcd.
 pub const AUTHORITIES: [&str; 8] = [
     "ca.crt",

@@ -1,0 +1,234 @@
+//! k3s and rke2 make their data directory themselves. For them a recovery puts the token and the
+//! configuration back, and writes the snapshot. One list of `actions` has the rest. It is printed
+//! for the operator, or `finish` carries it out.
+
+mod actions;
+mod finish;
+mod guards;
+mod identity;
+
+use std::fmt;
+
+use holdfast_vault::Vault;
+use holdfast_vault::proto::Member;
+use serde::Serialize;
+
+use super::steps::{install_binary, write_files};
+use crate::member::plan::{BumpChoice, BumpDecision};
+use crate::node::control_plane::collect::AGENT_UNIT;
+use crate::node::control_plane::rancher::Server;
+use crate::read::point;
+use crate::read::select::Selected;
+use crate::read::state::StateReader;
+use crate::recover::decide::Way;
+use crate::recover::files::checks::Checks;
+use crate::recover::files::installation::Agent;
+use crate::recover::files::journal::{Journal, State, destination};
+use crate::recover::look::file;
+use crate::recover::look::lineages;
+use crate::recover::look::survey::{Node, Request};
+use crate::recover::machine::services::Services;
+use crate::recover::plan::{
+    PlannedFile, files_from, planned_files, print_files, source_title, state_from,
+};
+use crate::recover::{RecoverError, cannot, failed};
+use crate::support::note::WARNING;
+use crate::support::text;
+use actions::Action;
+
+/// What will be prepared, and what the operator does then.
+#[derive(Debug, Clone, Serialize)]
+pub struct DistributionPlan {
+    /// `k3s` or `rke2`.
+    pub distribution: &'static str,
+    /// Where the node's files come from.
+    pub files_from: String,
+    /// The vault's state.
+    pub vault: String,
+    /// Whether that is a snapshot file.
+    pub is_of_file: bool,
+    /// Its revision.
+    pub revision: i64,
+    /// The files that are written.
+    pub files: Vec<PlannedFile>,
+    /// The files that are removed.
+    pub removed_files: Vec<String>,
+    /// The steps that are left to the operator.
+    pub steps: Vec<String>,
+    /// What the operator should know.
+    pub warnings: Vec<String>,
+}
+
+/// A plan with all that carrying it out needs.
+pub struct Preparation {
+    /// The plan.
+    pub plan: DistributionPlan,
+    node: Node,
+    server: Server,
+    agent: Option<Agent>,
+    checks: Checks,
+    actions: Vec<Action>,
+    /// How the node gets its data, and the least revision that it then has; `None`: it keeps its
+    /// own.
+    way: Option<(Way, i64)>,
+    /// The URL of the server to join.
+    join: Option<String>,
+    /// Those in the vault's state.
+    members: Vec<Member>,
+    has_moment: bool,
+    now_ms: i64,
+    /// The state, the file for it and the revision that it is raised to; `None` without a reset.
+    snapshot: Option<(StateReader, String, Option<i64>)>,
+}
+
+impl Preparation {
+    /// Makes the plan for a node of `program`.
+    ///
+    /// # Errors
+    /// The token is missing, or the vault cannot be read.
+    pub async fn plan(
+        vault: &mut Vault,
+        mut selected: Selected,
+        (mut node, program): (Node, &'static str),
+        request: &Request,
+    ) -> Result<Preparation, RecoverError> {
+        if request.keeps_survivor {
+            let text = format!(
+                "{program} continues from its own data by `{program} server --cluster-reset`"
+            );
+            return Err(RecoverError::Unfit(text));
+        }
+        let (state, contents) =
+            lineages::read_state(vault, &mut selected, request.has_moment).await?;
+        node.check_earlier_files(request, &state.reader.facts(), &contents).await?;
+        let (prepared, selected) = (&mut node.prepared, &selected);
+        let server = prepared
+            .layout()
+            .server
+            .ok_or_else(|| RecoverError::Unfit(format!("this node does not run {program}")))?;
+        let (token, restores) =
+            (server.path("token"), request.join.is_none() && !request.keeps_data);
+        let (members, join) = (state.reader.facts().members, request.join.as_deref());
+        identity::choose_token(prepared, vault.chain(), &contents, &token).await?;
+        identity::warn(prepared, &server, &members, join);
+        let join = join.map(|target| identity::join_url(&server, target));
+        if !request.keeps_data {
+            identity::configure(prepared, &server, join.as_deref());
+        }
+        let agent = Agent::of(prepared, request.supply.as_ref())?;
+        let checks = Checks::run(prepared, request.now_ms).await?;
+        let writers = if restores { &[][..] } else { &node.all };
+        prepared
+            .add_keys(vault.chain(), &contents, writers, restores && !request.accepts_missing_keys)
+            .await?;
+        prepared.spare_folders_of_server();
+
+        let (revision, is_of_file) = (state.revision(), request.is_of_file());
+        let mark = match is_of_file {
+            true => file::high_water(&state.reader.facts(), None),
+            false => point::high_water(vault.chain(), selected).await,
+        };
+        let bump = BumpDecision::decide(BumpChoice::Auto, revision, (&mark, request.now_ms), true);
+        let bump_to = bump.map_err(failed)?.to;
+        let way = if restores { (Way::Restore, revision) } else { (Way::Join, 0) };
+        // A run that has placed the data is continued, because the server may have taken writes.
+        let placed = node.unfinished.as_ref().filter(|journal| journal.is_placed);
+        let placed = placed
+            .and_then(|journal| journal.way)
+            .filter(|earlier| *earlier == way || earlier.0 == way.0 && !request.has_moment);
+        let way = (!request.keeps_data).then(|| placed.unwrap_or(way));
+        let time = text::file_time(request.now_ms);
+        let path = restores.then(|| server.path(&format!("holdfast-{time}.db")));
+        let path = path.filter(|_| placed.is_none());
+        let mut actions = match (way, placed) {
+            (None, _) => vec![Action::Restart],
+            (_, Some(_)) => actions::to_start(&server),
+            _ => actions::to_replace(prepared, &server, path.as_deref(), &time),
+        };
+        actions.extend(agent.as_ref().map(|_| Action::BackUp));
+        let mut files = planned_files(prepared, path.as_ref())?;
+        let binary = agent.as_ref().and_then(|agent| agent.binary.as_deref());
+        let binary = binary.map(|path| destination(&prepared.files.disk, path)).transpose()?;
+        files.extend(binary.map(|path| PlannedFile { path, replaces: false }));
+        let steps = actions.iter().flat_map(|action| action.lines(prepared, &server)).collect();
+        let notes = selected.warnings().map(str::to_owned);
+        let plan = DistributionPlan {
+            distribution: program,
+            files_from: files_from(prepared),
+            vault: state_from(vault, selected, revision),
+            is_of_file,
+            revision,
+            files,
+            removed_files: prepared.files.removed.iter().cloned().collect(),
+            steps,
+            warnings: prepared
+                .warnings
+                .iter()
+                .cloned()
+                .chain(checks.warnings())
+                .chain(notes)
+                .collect(),
+        };
+        Ok(Preparation {
+            plan,
+            node,
+            server,
+            agent,
+            checks,
+            actions,
+            way,
+            join,
+            members,
+            has_moment: request.has_moment,
+            now_ms: request.now_ms,
+            snapshot: path.map(|path| (state, path, bump_to)),
+        })
+    }
+
+    /// Writes the files and the snapshot. An undo also takes the printed steps back.
+    ///
+    /// # Errors
+    /// See [`RecoverError`].
+    pub async fn execute(mut self) -> Result<(), RecoverError> {
+        let unfinished = self.node.unfinished.take();
+        let mut journal = Journal::continuing(unfinished, &self.node.prepared, self.now_ms);
+        if self.way.is_some() {
+            let (node, layout) = (&self.node.prepared, self.node.prepared.layout());
+            journal.services = Services::of(&layout);
+            let units = layout.balancers.iter().chain([&self.server.service]);
+            for unit in units.map(|service| service.unit.as_str()).chain([AGENT_UNIT]) {
+                journal.protect_unit(&node.files.disk, unit, false).await;
+            }
+        }
+        write_files(&mut self.node.prepared, &mut journal)?;
+        install_binary(&self.node.prepared, self.agent.as_ref(), &mut journal)?;
+        self.write_snapshot(&mut journal).await?;
+        self.actions.iter().for_each(|action| action.note(&mut journal));
+        (journal.way, journal.state) = (self.way, State::Finished);
+        journal.save()
+    }
+
+    async fn write_snapshot(&self, journal: &mut Journal) -> Result<(), RecoverError> {
+        let Some((state, path, bump_to)) = &self.snapshot else { return Ok(()) };
+        let to = destination(&self.node.prepared.files.disk, path)?;
+        journal.protect(std::slice::from_ref(&to))?;
+        let folder = to.with_file_name("");
+        std::fs::create_dir_all(folder).map_err(cannot("create the folder of", &to))?;
+        crate::read::fetch::export(state, &to, *bump_to).await.map(drop).map_err(failed)
+    }
+}
+
+impl fmt::Display for DistributionPlan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "Files    {}", self.files_from)?;
+        writeln!(f, "{:<9}{}", source_title(self.is_of_file), self.vault)?;
+        write!(
+            f,
+            "\n{} makes its data directory itself. No member was asked for its data: one that has \
+             survived may have newer writes.",
+            self.distribution
+        )?;
+        print_files(f, &self.files, &self.removed_files)?;
+        self.warnings.iter().try_for_each(|warning| write!(f, "\n{WARNING}{warning}"))
+    }
+}

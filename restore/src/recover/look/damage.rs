@@ -1,0 +1,90 @@
+//! What a recovery says about a damaged member.
+
+use std::fmt;
+
+use holdfast_core::salvage::Doubt;
+
+use super::survey::Survey;
+use crate::recover::RecoverError;
+use crate::recover::decide::Way;
+use crate::salvage::Report;
+
+/// What a salvage has found in this node's files. etcd must not start on them.
+pub(crate) struct Damage {
+    /// The first finding.
+    pub(crate) cause: String,
+    /// The revision that can be salvaged; 0: none.
+    pub(crate) revision: i64,
+    /// Whether that gives the member's state at this revision.
+    pub(crate) is_consistent: bool,
+    /// The highest revision that the member may have served.
+    pub(crate) highest: i64,
+    /// The first keys whose values look damaged, as text.
+    damaged_keys: Vec<String>,
+}
+
+impl Damage {
+    pub(crate) fn of(report: &Report) -> Option<Damage> {
+        let damaged = report.doubtful_keys.iter().filter(|(_, doubt)| *doubt == Doubt::Damaged);
+        Some(Damage {
+            cause: report.damage.first()?.clone(),
+            revision: report.revision,
+            is_consistent: report.is_consistent(),
+            damaged_keys: damaged.take(20).map(|(key, _)| key.escape_ascii().to_string()).collect(),
+            highest: Some(report.highest_revision)
+                .filter(|highest| *highest < i64::MAX)
+                .unwrap_or(report.revision.saturating_add_unsigned(report.lost_entries)),
+        })
+    }
+
+    /// What remains to do on a node that has continued from the salvage.
+    pub(crate) fn pending(&self) -> Option<String> {
+        let keys = self.damaged_keys.join(", ");
+        (!keys.is_empty())
+            .then(|| format!("delete or rewrite the keys with damaged values: {keys}"))
+    }
+}
+
+impl fmt::Display for Damage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "is damaged ({}); ", self.cause)?;
+        match self.revision {
+            0 => f.write_str("nothing can be salvaged"),
+            revision if self.is_consistent && self.highest > revision => {
+                write!(f, "a salvage gives revision {revision}, without the writes after it")
+            }
+            revision if self.is_consistent => {
+                write!(f, "a salvage gives revision {revision} exactly")
+            }
+            revision => write!(f, "a salvage gives revision {revision} only in part"),
+        }
+    }
+}
+
+impl Survey {
+    /// etcd may have started once more since the plan. Returns the revision.
+    pub(crate) fn check_as_planned(&self, report: &Report) -> Result<i64, RecoverError> {
+        let planned = self.situation.local.data().map_or(1, |data| data.revision);
+        let stored = if self.request.keeps_survivor { 0 } else { self.contents.revision };
+        let planned = planned.max(stored);
+        if report.revision >= planned
+            && (report.damage.is_empty() || report.is_consistent() || self.request.keeps_survivor)
+        {
+            return Ok(report.revision);
+        }
+        Err(RecoverError::Unfit(format!(
+            "this node's files do not give revision {planned} exactly"
+        )))
+    }
+
+    /// The warning of a recovery that continues from a partial salvage.
+    pub(crate) fn warn_of_damage(&self, way: Way) -> Option<String> {
+        self.damage.as_ref().filter(|damage| way == Way::Survivor && !damage.is_consistent)?;
+        let details = self.salvage_advice();
+        Some(format!("keys may be missing, outdated or damaged; before you go on, {details}"))
+    }
+
+    pub(crate) fn salvage_advice(&self) -> String {
+        format!("`holdfast salvage {}` has the details", self.place.data_dir.display())
+    }
+}

@@ -1,0 +1,43 @@
+//! What a recovery from an imported snapshot file has to work out, because only a vault records it:
+//! the cluster's id, and the highest revision that was served.
+
+use holdfast_core::ids;
+use holdfast_vault::proto::{Facts, HighWater};
+
+use crate::recover::decide::{Data, Seen, Situation, Way};
+
+/// The members that were seen, this node's first.
+fn all_seen(situation: &Situation) -> impl Iterator<Item = &Seen> + Clone {
+    [&situation.local].into_iter().chain(situation.others.iter().map(|it| &it.seen))
+}
+
+/// The cluster's id if the file's members have founded it.
+pub(crate) fn founded_id(facts: &Facts) -> u64 {
+    ids::cluster_id(&Vec::from_iter(facts.members.iter().map(|it| it.member_id)))
+}
+
+/// The id of the cluster that still lists one of the file's members. A member's id depends on its
+/// cluster's token, which a recovery changes. A damaged member of this node is not asked.
+pub(crate) fn seen_id(facts: &Facts, situation: &Situation, is_damaged: bool) -> Option<u64> {
+    let is_known = |id| facts.members.iter().any(|it| it.member_id == id);
+    let tells = |data: &&Data| data.members.iter().any(|member| is_known(member.id));
+    let all = all_seen(situation).skip(is_damaged.into());
+    let mut related_first = all.clone().filter_map(Seen::related).chain(all.filter_map(Seen::data));
+    related_first.find(tells).map(|it| it.cluster_id)
+}
+
+/// The cluster has gone on since the file was written, at least as far as its members show.
+pub(crate) fn high_water(facts: &Facts, situation: Option<&Situation>) -> HighWater {
+    let seen = situation.into_iter().flat_map(all_seen).filter_map(Seen::related);
+    let revision = seen.map(|it| it.revision).fold(facts.revision, i64::max);
+    HighWater { revision, raft_index: facts.raft_index, time_ms: facts.taken_ms }
+}
+
+/// Who names a file may expect its data, also where the members have newer.
+pub(crate) fn unused(situation: &Situation, way: Way) -> Option<String> {
+    let Situation { has_moment, join, keeps_survivor, revision, .. } = situation;
+    let is_chosen = *has_moment || join.is_some() || *keeps_survivor || situation.is_placed;
+    (way != Way::Restore && !is_chosen).then(|| {
+        format!("the file's data is not restored. To go back to it, give --revision {revision}")
+    })
+}
