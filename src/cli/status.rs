@@ -340,7 +340,7 @@ fn summary(out: &mut Screen, findings: &Findings, verdict: &Verdict, now: i64) {
             format!("RECOVERABLE: the newest snapshot is {age} old, nothing needs attention.")
         }
         _ if is_data_only => format!(
-            "ONLY THE DATA can be recovered, to a snapshot {age} old, and {things} attention:"
+            "ONLY THE DATA can be restored, to a snapshot {age} old, and {things} attention:"
         ),
         _ => format!("RECOVERABLE to a snapshot {age} old, BUT {things} attention:"),
     };

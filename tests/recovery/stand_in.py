@@ -54,7 +54,7 @@ HOST = socket.gethostname()
 
 def fatal(text):
     print(f"level=fatal msg={text!r}", file=sys.stderr, flush=True)
-    os.killpg(0, signal.SIGKILL) if os.getpgid(0) == os.getpid() else os._exit(1)
+    os._exit(1)
 
 
 def read_settings():
@@ -80,7 +80,8 @@ ADDRESS = SETTINGS.get("node-ip") or subprocess.check_output(["hostname", "-I"],
 
 
 def run(*words, text=None):
-    done = subprocess.run([str(word) for word in words], input=text, capture_output=True, text=True, check=False)
+    done = subprocess.run([str(word) for word in words], input=text, capture_output=True, text=True, check=False,
+                          env={"PATH": os.environ["PATH"]})
     if done.returncode:
         raise OSError(f"{words[0]}: {done.stderr}")
     return done.stdout
@@ -236,9 +237,11 @@ def join(name, own):
 class Supervisor(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         pages = {"/cacerts": (TLS / "server-ca.crt").read_text(), f"/bootstrap/{password()}": bundle()}
+        body = pages.get(self.path, "").encode()
         self.send_response(200)
+        self.send_header("Content-Length", str(len(body)))
         self.end_headers()
-        self.wfile.write(pages.get(self.path, "").encode())
+        self.wfile.write(body)
 
 
 def start_api_server():
