@@ -13,7 +13,7 @@ from machines import FOLDER, PEERS, VAULT, begin, each, eventually, expect, expe
 
 ADDRESSES = {"e1": "10.0.0.1", "e2": "10.0.0.2", "e3": "10.0.0.3"}
 NODES = tuple(ADDRESSES)
-AGENT_TOKEN = "a-token-for-agents"
+AGENT_TOKEN = "token-for-$agents"
 KUBE_VIP = "spec: {containers: [{name: vip, image: kube-vip, env: [{name: address, value: 10.0.0.100}]}]}\n"
 
 
@@ -68,8 +68,10 @@ class Cluster:
             write_file(node, f"{self.folder}/agent/pod-manifests/kube-vip.yaml", KUBE_VIP)
             self.harden(node)
             flags = {"e1": "--cluster-init", "e2": "", "e3": f"--server {url}"}[node]
-            self.install(node, flags, f"{prefix}_TOKEN=a-password\n{prefix}_AGENT_TOKEN={AGENT_TOKEN}\n")
+            escaped = AGENT_TOKEN.replace("$", "\\$")
+            self.install(node, flags, f'{prefix}_TOKEN=a-password\n{prefix}_AGENT_TOKEN="{escaped}"\n')
         set_up(NODES)
+        self.first_snapshot = on("e1", "holdfast backup").split()[1].rstrip(":")
 
     def write(self):
         name = f"mark-{time.time_ns()}"
@@ -99,6 +101,11 @@ class Cluster:
         return on(node, f"cd {self.folder}/server; cat token cred/passwd tls/server-ca.crt; stat -c %i db")
 
 
+def kill(node, flags, condition):
+    on(node, f""": >said; holdfast recover {VAULT} --yes --finish {flags} >said 2>&1 &
+        until {condition}; do kill -0 $! || {{ cat said; exit 1; }}; sleep 0.05; done; kill -9 $!""")
+
+
 def with_one_command(cluster):
     """e2 begins, whose configuration names a server to join, and all have other addresses."""
     refuses("e2", "works on this node", "--finish")
@@ -109,15 +116,25 @@ def with_one_command(cluster):
     each(cluster.harden, NODES)
     refuses("e3", "serves another cluster", f"--finish --join {new['e2']}")
     installed = cluster.identity("e2")
-    # A reset that has failed, and a run after it, are undone together.
+    # Printed steps, a reset that has failed, a killed one and a last run are one recovery.
+    recover("e2", code=3)
     on("e2", "mv /shared/programs/etcdutl /shared/programs/away")
     expect_in(recover("e2", "--finish", 1)["error"], "--cluster-reset", "etcdutl")
     on("e2", "mv /shared/programs/away /shared/programs/etcdutl")
+    kill("e2", "", f"test -e {cluster.folder}/server/db/reset-flag")
+    eventually(lambda: on("e2", "test -z \"$(pgrep -f 'cluster-rese[t]')\""))
     recover("e2", "--finish")
     on("e2", "holdfast undo --yes")
     eventually(lambda: on("e2", f"systemctl is-active {cluster.unit}"))
     expect(cluster.identity("e2") == installed, "the installer's cluster is not back")
+    # A run for the newest state does not go on with an earlier one.
+    kill("e2", f"--snapshot {cluster.first_snapshot}", "grep -q 's  started' said")
+    on("e2", "holdfast recover --stop --yes")
+    refuses("e2", "give --revision", "--finish")
+    on("e2", "holdfast undo --yes")
+    kill("e2", "", "grep -q 's  started' said")
     first = recover("e2", "--finish")
+    expect("--cluster-reset" not in str(first["plan"]["steps"]), first)
     expect(first["outcome"]["remaining"] == ["e1", "e3"] and AGENT_TOKEN not in json.dumps(first), first)
     expect_in(str(first["plan"]["warnings"]), "lacks the node's address 10.0.0.2")
     refuses("e1", "etcd still runs on e2", "--finish")

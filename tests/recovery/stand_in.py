@@ -21,6 +21,7 @@ github.com/rancher/rke2 at 6ce1a8019.
 13. rke2's etcd and API server are pods, and outlive its unit. R bundle/lib/systemd/system/rke2-server.service
 14. rke2 downloads its images at the first start or reset, through the proxy in its variables. R pkg/bootstrap
 15. With `profile: cis`, rke2 needs the user etcd and four sysctls. R pkg/cli/cmds/profile_linux.go
+16. A reset leaves db/reset-flag, and the next start removes it. K pkg/cluster/managed.go
 
 Unlike the real programs, it has no kubelet, stores the CAs in clear, and has its API server on port 6444.
 """
@@ -203,6 +204,7 @@ def reset(name, own):
     shutil.rmtree(DATA, ignore_errors=True)
     run(PROGRAMS / "etcdutl", "snapshot", "restore", SETTINGS["cluster-reset-restore-path"], f"--data-dir={DATA}",
         f"--name={name}", f"--initial-cluster={own}", f"--initial-advertise-peer-urls=https://{ADDRESS}:2380")
+    (SERVER / "db/reset-flag").touch()
     etcd = start_etcd(name, own, "new") or fatal("another etcd runs")
     take_files(stored_files(), overwrites=True)
     make_files()
@@ -284,6 +286,7 @@ def main():
     own = f"{name}=https://{ADDRESS}:2380"
     if is_reset:
         return reset(name, own)
+    (SERVER / "db/reset-flag").unlink(missing_ok=True)
     uses_etcd = has_data or NAME == "rke2" or "cluster-init" in SETTINGS or "server" in SETTINGS
     if "server" in SETTINGS and not has_data:
         join(name, own)

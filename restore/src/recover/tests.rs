@@ -269,6 +269,13 @@ fn earlier_files_remove_a_drop_in_of_a_subfolder_but_no_pod_that_was_not_looked_
         ("/var/lib/rancher/k3s/agent/pod-manifests/vip.yaml", &*pod("kube-vip", "")),
     ];
     assert_eq!([true, false].map(|looked| removed(collected(&k3s[..2]), &k3s, looked)), [1, 0]);
+    let haproxy = [
+        ("/lib/systemd/system/haproxy.service", "ExecStart=haproxy -f /etc/haproxy/conf.d"),
+        ("/etc/systemd/system/multi-user.target.wants/haproxy.service", ""),
+        ("/etc/haproxy/conf.d/api.cfg", ""),
+    ];
+    let all = [&k3s[..2], &haproxy].concat();
+    assert_eq!([true, false].map(|looked| removed(collected(&k3s[..2]), &all, looked)), [1, 0]);
 }
 
 #[test]

@@ -86,7 +86,10 @@ impl Unit {
                 ("%E", "/etc"),
                 ("%S", "/var/lib"),
             ];
-            let value = specifiers.iter().fold(value, |text, (from, to)| text.replace(from, to));
+            let replaced = |part: &str| {
+                specifiers.iter().fold(part.to_owned(), |text, (from, to)| text.replace(from, to))
+            };
+            let value = Vec::from_iter(value.split("%%").map(replaced)).join("%");
             if key.starts_with("Exec") {
                 let all = words(value.trim_start_matches(['-', '+', '!']));
                 unit.executables.extend(all.into_iter().filter(|word| word.starts_with('/')));
@@ -101,7 +104,9 @@ impl Unit {
                     unit.may_read_all |= value.to_uppercase().contains("_DAC_");
                 }
                 "Environment" if value.is_empty() => unit.variables.clear(),
-                "Environment" => unit.variables.extend(read_variables(&words(&value).join("\n"))),
+                "Environment" => unit.variables.extend(words(&value).iter().filter_map(|word| {
+                    word.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()))
+                })),
                 "EnvironmentFile" if value.is_empty() => variable_files.clear(),
                 "EnvironmentFile" => variable_files.push(value),
                 _ => {}
@@ -113,7 +118,7 @@ impl Unit {
         };
         for path in variable_files.iter().flat_map(expand) {
             let text = files.text(&path).unwrap_or_default();
-            unit.variables.extend(read_variables(&text.replace("\\\n", "")));
+            unit.variables.extend(variables_in(&text.replace("\\\n", "")));
             paths.push(path);
         }
         let expanded = words(&command).iter().flat_map(|word| unit.expand(word)).collect();
@@ -130,14 +135,15 @@ impl Unit {
 
     /// `$NAME` alone gives any number of words, `${NAME}` stays within its word.
     fn expand(&self, word: &str) -> Vec<String> {
-        if let Some(name) = word.strip_prefix('$').filter(|name| !name.starts_with('{')) {
+        if let Some(name) = word.strip_prefix('$').filter(|name| !name.starts_with(['{', '$'])) {
             let found = self.variables.iter().rfind(|(known, _)| known == name);
             return found.map(|(_, value)| words(value)).unwrap_or_default();
         }
         let replace = |text: String, (name, value): &(String, String)| {
             text.replace(&format!("${{{name}}}"), value)
         };
-        vec![self.variables.iter().rev().fold(word.to_owned(), replace)]
+        let expanded = |part: &str| self.variables.iter().rev().fold(part.to_owned(), replace);
+        vec![Vec::from_iter(word.split("$$").map(expanded)).join("$")]
     }
 }
 
@@ -165,21 +171,69 @@ pub(super) fn lines(text: &str) -> Vec<(String, String)> {
     pairs.map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned())).collect()
 }
 
-/// Splits at spaces outside of quotes, and removes the quotes.
+/// The variables in an `EnvironmentFile`. Quotes count only at the start of a value, or after other
+/// quotes.
+fn variables_in(text: &str) -> Vec<(String, String)> {
+    let unquoted = |raw: &str| {
+        let (mut value, mut quote, mut is_plain) = (String::new(), None, false);
+        let mut letters = raw.trim().chars().peekable();
+        while let Some(letter) = letters.next() {
+            match (letter, quote) {
+                _ if quote == Some(letter) => quote = None,
+                ('"' | '\'', None) if !is_plain => quote = Some(letter),
+                ('\\', Some('"')) => {
+                    value.push(letters.next_if(|next| "\"\\`$".contains(*next)).unwrap_or(letter));
+                }
+                ('\\', None) => value.extend(letters.next()),
+                _ => {
+                    is_plain = quote.is_none();
+                    value.push(letter);
+                }
+            }
+        }
+        value
+    };
+    let variable = |line: &str| {
+        let (name, _) = read_variables(line).pop()?;
+        Some((name, unquoted(line.split_once('=')?.1)))
+    };
+    text.lines().filter_map(variable).collect()
+}
+
+/// Splits at spaces outside of quotes, and removes the quotes and the escapes.
 fn words(text: &str) -> Vec<String> {
-    let (mut words, mut quote) = (vec![String::new()], None);
+    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
     let mut letters = text.chars().peekable();
     while let Some(letter) = letters.next() {
         match (letter, quote) {
-            ('\\', _) if letters.peek() == Some(&'"') => {
-                words.last_mut().into_iter().for_each(|word| word.extend(letters.next()));
+            ('\\', _) if letters.peek().is_some_and(|next| "\"'\\".contains(*next)) => {
+                word.get_or_insert_default().extend(letters.next());
             }
-            ('"' | '\'', None) => quote = Some(letter),
+            ('"' | '\'', None) => (quote, word) = (Some(letter), word.or(Some(String::new()))),
             _ if quote == Some(letter) => quote = None,
-            (_, None) if letter.is_whitespace() => words.push(String::new()),
-            _ => words.last_mut().into_iter().for_each(|word| word.push(letter)),
+            (_, None) if letter.is_whitespace() => words.extend(word.take()),
+            _ => word.get_or_insert_default().push(letter),
         }
     }
-    words.retain(|word| !word.is_empty() && word != "\\");
-    words
+    words.into_iter().chain(word).filter(|word| word != "\\").collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::files::{FileSet, private_file};
+    use super::*;
+
+    #[test]
+    fn escapes_and_empty_words_are_read_as_systemd_does() {
+        let unit = "EnvironmentFile=/env\nEnvironment=A=p%%40ss\n\
+                    ExecStart=run 'pa$$word' '' 5%% 'a\\'b' ${A}";
+        let variables = "B=\"pa\\$word\"\nC='it'\"'\"'s'\nD=\"a\\\"b\"\nE=it's\nF='a\\b'";
+        let mut files = FileSet::default();
+        files.put(private_file("/etc/systemd/system/a.service", unit));
+        files.put(private_file("/env", variables));
+        let unit = Unit::find(&files, "a", "host").unwrap();
+        assert_eq!(unit.words, ["run", "pa$word", "", "5%", "a'b", "p%40ss"]);
+        let values = Vec::from_iter(unit.variables.iter().map(|(_, value)| value.as_str()));
+        assert_eq!(values, ["p%40ss", "pa$word", "it's", "a\"b", "it's", "a\\b"]);
+    }
 }

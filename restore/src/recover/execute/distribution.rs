@@ -81,6 +81,13 @@ pub struct Preparation {
     snapshot: Option<(StateReader, String, Option<i64>)>,
 }
 
+/// The way and the revision of an interrupted run whose data stays, because the server may have
+/// taken writes. If the vault has more by now, only a server that `works` can have given it that.
+fn placed(run: &Journal, way: (Way, i64), request: &Request, works: bool) -> Option<(Way, i64)> {
+    let is_newest = !run.has_moment && !request.has_moment;
+    run.way.filter(|own| run.is_placed && (*own == way || own.0 == way.0 && is_newest && works))
+}
+
 impl Preparation {
     /// Makes the plan for a node of `program`.
     ///
@@ -131,18 +138,18 @@ impl Preparation {
         let bump = BumpDecision::decide(BumpChoice::Auto, revision, (&mark, request.now_ms), true);
         let bump_to = bump.map_err(failed)?.to;
         let way = if restores { (Way::Restore, revision) } else { (Way::Join, 0) };
-        // A run that has placed the data is continued, because the server may have taken writes.
-        let placed = node.unfinished.as_ref().filter(|journal| journal.is_placed);
-        let placed = placed
-            .and_then(|journal| journal.way)
-            .filter(|earlier| *earlier == way || earlier.0 == way.0 && !request.has_moment);
+        let works = guards::works(prepared, &server).await;
+        let placed = node.unfinished.as_ref().and_then(|run| placed(run, way, request, works));
+        prepared.warnings.extend(placed.filter(|_| restores).map(|(_, revision)| {
+            format!("an earlier run has restored revision {revision}, and this one goes on with it")
+        }));
         let way = (!request.keeps_data).then(|| placed.unwrap_or(way));
         let time = text::file_time(request.now_ms);
         let path = restores.then(|| server.path(&format!("holdfast-{time}.db")));
         let path = path.filter(|_| placed.is_none());
         let mut actions = match (way, placed) {
             (None, _) => vec![Action::Restart],
-            (_, Some(_)) => actions::to_start(&server),
+            (_, Some(_)) => vec![Action::Stop, Action::Start],
             _ => actions::to_replace(prepared, &server, path.as_deref(), &time),
         };
         actions.extend(agent.as_ref().map(|_| Action::BackUp));

@@ -72,6 +72,8 @@ pub(crate) fn absent_mounts(node: &Prepared) -> Vec<String> {
 /// Makes the planned folders and those above the data. The swap makes the data directory itself.
 pub(crate) fn make(node: &mut Prepared, journal: &mut Journal) -> Result<(), RecoverError> {
     let (data_dirs, disk) = (data_dirs(node), &node.files.disk);
+    // k3s and rke2 have no swap, and do not make the target of a link.
+    let has_swap = node.layout().server.is_none();
     for folder in std::mem::take(&mut node.files.folders) {
         if !folder.link.is_empty() {
             let to = destination(disk, &folder.path)?;
@@ -84,7 +86,7 @@ pub(crate) fn make(node: &mut Prepared, journal: &mut Journal) -> Result<(), Rec
         }
         let real = locate_trusted(disk, &folder.path).map_err(cannot("create", &folder.path))?;
         let before = inspect(disk, &folder.path).map(|own| [own.mode, own.uid, own.gid]);
-        if before.is_some() || !data_dirs.iter().any(|dir| real.starts_with(dir)) {
+        if before.is_some() || !has_swap || !data_dirs.iter().any(|dir| real.starts_with(dir)) {
             journal.folders.entry(real.clone()).or_insert(before);
             journal.save()?;
             make_folders(&real, 0o755).map_err(cannot("create", &real))?;

@@ -76,6 +76,9 @@ pub fn plan_credentials(files: &mut Planned, path: &str, text: &str) -> Vec<Stri
     let (mut planned, mut warnings) = (Zeroizing::new(text.to_owned()), Vec::new());
     for (name, value) in read_variables(text) {
         let value = Zeroizing::new(value);
+        if name.ends_with("AWS_SESSION_TOKEN") {
+            warnings.push(format!("the agent's {name} will expire: put lasting keys into {path}"));
+        }
         if !Environment::names_hidden_file(&name, &value) {
             continue;
         }

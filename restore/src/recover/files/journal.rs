@@ -91,13 +91,22 @@ pub struct Journal {
 pub(crate) struct Move {
     pub(crate) from: PathBuf,
     pub(crate) to: PathBuf,
-    pub(crate) existed: bool,
+    /// That of `from`, if it existed.
+    inode: Option<u64>,
+}
+
+fn inode(path: &Path) -> Option<u64> {
+    path.symlink_metadata().ok().map(|meta| meta.ino())
 }
 
 impl Move {
+    pub(crate) fn new(to: PathBuf, from: PathBuf) -> Move {
+        Move { inode: inode(&from), from, to }
+    }
+
     /// Whether `from` is no longer what it was.
     pub(crate) fn is_done(&self) -> bool {
-        self.to.exists() || !self.existed && self.from.exists()
+        self.to.exists() || self.inode.is_none() && self.from.exists()
     }
 
     pub(crate) fn make(&self) -> Result<(), RecoverError> {
@@ -242,6 +251,14 @@ impl Journal {
         self.files.keys()
     }
 
+    /// Whether a run was interrupted, or has printed steps that nobody has begun.
+    pub(crate) fn is_unfinished(&self) -> bool {
+        let is_untouched = |one: &Move| !one.is_done() && inode(&one.from) == one.inode;
+        let waits =
+            !self.is_placed && !self.moves.is_empty() && self.moves.iter().all(is_untouched);
+        self.state == State::Begun || self.state == State::Finished && waits
+    }
+
     /// Whether a run has written and removed all the files of its plan.
     pub(crate) fn has_written_files(&self) -> bool {
         !self.digests.is_empty()
@@ -295,6 +312,8 @@ impl Journal {
         if std::mem::replace(&mut journal.files_at_ms, node.files_at_ms) != node.files_at_ms {
             journal.digests.clear();
         }
+        journal.state = State::Begun;
+        journal.moves.retain(Move::is_done);
         journal
     }
 
@@ -538,7 +557,7 @@ mod tests {
             is_done(4).then(|| fs::write(&from, "original").unwrap());
             for run in 0..2 {
                 let to = from.with_extension(run.to_string());
-                journal.moves.push(Move { from: from.clone(), to, existed: from.exists() });
+                journal.moves.push(Move::new(to, from.clone()));
                 is_done(run).then(|| journal.moves[run].make().unwrap());
                 (is_done(run + 2) && !from.exists()).then(|| fs::write(&from, "new").unwrap());
             }

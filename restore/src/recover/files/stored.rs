@@ -15,8 +15,10 @@ use crate::node::control_plane::certificate::{Certificate, in_file};
 use crate::node::control_plane::changes::changes;
 use crate::node::control_plane::collect::AGENT_UNIT;
 use crate::node::control_plane::files::{FileSet, Files, is_below, private_file, resolve};
+use crate::node::control_plane::folders::inspect;
 use crate::node::control_plane::layout::{Etcd, Layout, Service, is_of_old_agent};
 use crate::node::control_plane::needs::{Needs, is_addition};
+use crate::node::control_plane::rancher::Server;
 use crate::node::control_plane::unit::{Unit, is_enabled, is_packaged};
 use crate::recover::RecoverError;
 
@@ -102,6 +104,14 @@ impl Prepared {
         }
         self.add_logs();
         self.spare_folders_of_server();
+        let own = layout.server.iter().flat_map(Server::own_folders).collect::<Vec<_>>();
+        let links =
+            stored.folders.iter().filter(|one| own.contains(&one.path) && !one.link.is_empty());
+        let lost =
+            links.filter(|one| inspect(&disk, &one.path).is_some_and(|now| now.link.is_empty()));
+        self.warnings.extend(lost.map(|NodeFolder { path, link, .. }| {
+            format!("{path} was a link to {link}, but is a folder here, so it stays on this disk")
+        }));
         let absent = layout
             .balancers
             .iter()
@@ -192,10 +202,8 @@ impl Prepared {
         // The agent of an earlier release has not looked there.
         let was_stored = |path: &String| match &layout.server {
             _ if settings.contains(path) => true,
-            Some(server) if is_below(path, &[server.agent_path("")]) => {
-                stored.folders.iter().any(|folder| folder.path == layout.manifests)
-            }
-            _ => !is_of_old_agent(stored) || is_below(path, &[&layout.manifests]),
+            Some(_) => stored.folders.iter().any(|folder| folder.path == layout.manifests),
+            None => !is_of_old_agent(stored) || is_below(path, &[&layout.manifests]),
         };
         let added =
             changes(stored, &self.files, false).into_iter().filter(|one| one.kind == "added");

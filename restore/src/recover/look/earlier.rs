@@ -20,6 +20,7 @@ use crate::read::fetch::blocking;
 use crate::recover::contents::{CONFIG_MAPS, Contents};
 use crate::recover::decide::{Decision, Seen, Way};
 use crate::recover::files::checks::minor;
+use crate::recover::files::journal::State;
 use crate::recover::files::kubeadm::config_map;
 use crate::recover::files::prepare::{Identity, Prepared, choose, is_called};
 use crate::recover::files::stored::{is_agents, other_ca};
@@ -148,7 +149,10 @@ impl Node {
             return Ok(());
         };
         if request.keeps_data
-            && self.unfinished.as_ref().is_some_and(|journal| journal.way.is_some())
+            && self
+                .unfinished
+                .as_ref()
+                .is_some_and(|run| run.way.is_some() && run.state == State::Begun)
         {
             let text = "a recovery of this node's data is not finished: run it again with --files-at, or run `holdfast undo`";
             return Err(RecoverError::Unfit(text.to_owned()));

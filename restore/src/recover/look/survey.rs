@@ -147,7 +147,7 @@ impl Node {
             let text = "an undo was interrupted here: finish it with `holdfast undo`";
             return Err(RecoverError::Unfit(text.to_owned()));
         }
-        let unfinished = last.filter(|it| it.state == State::Begun);
+        let unfinished = last.filter(Journal::is_unfinished);
         let files_at_ms =
             files_at_ms.or(unfinished.as_ref().and_then(|journal| journal.files_at_ms));
         let StoredNodes { current, unreadable } =

@@ -22,10 +22,11 @@ const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 pub(super) enum Action {
     Stop,
     MoveAside(Vec<Move>),
-    /// The shell line that restores the snapshot file.
-    Reset(String),
-    /// Deletes what only a reset needs: this snapshot file, and the secrets.
-    CleanUp(String),
+    /// Restores the snapshot file by a shell line, and deletes that file.
+    Reset {
+        line: String,
+        snapshot: String,
+    },
     /// Also waits for the API server.
     Start,
     /// For files that were put back beside the data.
@@ -33,12 +34,7 @@ pub(super) enum Action {
     BackUp,
 }
 
-/// For a server whose data is in place.
-pub(super) fn to_start(server: &Server) -> Vec<Action> {
-    vec![Action::Stop, Action::CleanUp(server.path(RESET_FILE)), Action::Start]
-}
-
-/// For one that restores `snapshot`, or else joins. Plans the file that the reset needs.
+/// For a server that restores `snapshot`, or else joins. Plans the file that the reset needs.
 pub(super) fn to_replace(
     node: &mut Prepared,
     server: &Server,
@@ -52,18 +48,14 @@ pub(super) fn to_replace(
         (parent.map_or(folder.clone().into(), |parent| parent.join(name)), is_link)
     });
     let paths = located.into_iter().flat_map(|(folder, is_link)| movable(folder, is_link));
-    let aside = |from: PathBuf| Move {
-        to: free_name(&from, &format!(".holdfast-{time}")),
-        existed: from.exists(),
-        from,
-    };
+    let aside = |from: PathBuf| Move::new(free_name(&from, &format!(".holdfast-{time}")), from);
     let mut all = vec![Action::Stop, Action::MoveAside(paths.map(aside).collect())];
-    if let Some(snapshot) = snapshot {
-        all.extend([
-            Action::Reset(reset(node, server, snapshot)),
-            Action::CleanUp(snapshot.into()),
-        ]);
-    }
+    all.extend(
+        snapshot.map(|path| Action::Reset {
+            line: reset(node, server, path),
+            snapshot: path.to_owned(),
+        }),
+    );
     all.push(Action::Start);
     all
 }
@@ -97,11 +89,17 @@ fn reset(node: &mut Prepared, server: &Server, snapshot: &str) -> String {
     let exports = ["export".to_owned(), format!("PATH={PATH}")].into_iter().chain(variables);
     let command = unit.words.iter().position(|word| word == "server");
     let (program, flags) = unit.words.split_at(command.map_or(unit.words.len(), |at| at + 1));
-    let is_kept = |words: &&[String]| {
-        !REPLACED.contains(&words[0].trim_start_matches('-').split('=').next().unwrap_or_default())
-    };
-    let flags = flags.chunk_by(|_, next| !next.starts_with('-')).filter(is_kept).flatten().cloned();
-    let (exports, flags) = (Vec::from_iter(exports), Vec::from_iter(flags));
+    let (mut given, mut flags) = (flags.iter(), Vec::new());
+    while let Some(word) = given.next() {
+        let name = word.strip_prefix('-').unwrap_or_default().trim_start_matches('-');
+        match name.split('=').next().filter(|name| REPLACED.contains(name)) {
+            None => flags.push(word.clone()),
+            Some("etcd-s3") => {}
+            Some(_) if name.contains('=') => {}
+            Some(_) => _ = given.next(),
+        }
+    }
+    let exports = Vec::from_iter(exports);
     let file = server.path(RESET_FILE);
     let text = format!("{}\nset -- {}\n", shell_line(&exports), shell_line(&flags));
     node.files.put(private_file(&file, text));
@@ -132,13 +130,9 @@ impl Action {
             Action::MoveAside(moves) => Vec::from_iter(moves.iter().map(|one| {
                 format!("[ ! -e {0} ] || mv -T {0} {1}", word(&one.from), word(&one.to))
             })),
-            Action::Reset(line) => {
-                vec![format!("{line}   # only when no other server of this cluster runs")]
-            }
-            Action::CleanUp(path) => {
-                let mut paths = vec![server.path(RESET_FILE), path.clone()];
-                paths.dedup();
-                vec![format!("rm -f {}", shell_line(&paths))]
+            Action::Reset { line, snapshot } => {
+                let files = shell_line(&[server.path(RESET_FILE), snapshot.clone()]);
+                vec![format!("{line} && rm {files}   # only when no other server runs")]
             }
             Action::Start => {
                 let sysctls = node.files.writes.entries(SYSCTLS).into_iter();
@@ -146,9 +140,17 @@ impl Action {
                 let balancers = node.layout().balancers.into_iter().map(|service| {
                     format!("systemctl enable {0}; systemctl restart {0}", service.unit)
                 });
+                // After a reset that has failed, the server would begin an empty cluster.
+                let file = server.path(RESET_FILE);
+                let guard = node
+                    .files
+                    .writes
+                    .has(&file)
+                    .then(|| format!("[ ! -e {} ] && ", word(file.as_ref())));
                 let own = format!(
-                    "systemctl daemon-reload; systemctl enable {unit}; systemctl start {unit}   \
-                     # waits for the API server"
+                    "{}systemctl daemon-reload && systemctl enable {unit} && systemctl start \
+                     {unit}   # waits for the API server",
+                    guard.unwrap_or_default()
                 );
                 sysctls.chain([own]).chain(balancers).collect()
             }

@@ -1,11 +1,13 @@
 //! Carries out the steps for a server of k3s or rke2.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::Preparation;
 use super::actions::{Action, RESET_FILE};
-use super::identity::{is_own, node_of};
+use super::identity::{name_of, node_of, own_name};
 use crate::member::swap::{DirectoryOps, DurableOps};
+use crate::node::control_plane::layout::{Layout, host_of};
 use crate::recover::decide::Way;
 use crate::recover::execute::failures::excerpt_of;
 use crate::recover::execute::steps::Steps;
@@ -57,13 +59,14 @@ impl Preparation {
                 }
                 Action::MoveAside(moves) => {
                     (steps.journal.way, steps.journal.is_placed) = (self.way, false);
+                    steps.journal.has_moment = self.has_moment;
                     steps.journal.save()?;
                     moves.iter().try_for_each(Move::make)?;
                     steps.done("moved db, tls and cred aside");
                 }
-                Action::Reset(line) => self.reset(&mut steps, &line).await?,
-                Action::CleanUp(_) => self.clean_up(&steps.journal)?,
+                Action::Reset { line, .. } => self.reset(&mut steps, &line).await?,
                 Action::Start => {
+                    self.clean_up(&steps.journal)?;
                     steps.journal.is_placed = true;
                     steps.journal.save()?;
                     self.start(&mut steps).await?;
@@ -72,12 +75,19 @@ impl Preparation {
             }
         }
         if matches!(self.way, Some((Way::Restore, _))) {
-            let others = self.members.iter();
-            let others = others.filter(|member| !is_own(&self.node.prepared, &self.server, member));
-            steps.outcome.remaining = others.map(|member| node_of(member).to_owned()).collect();
-            steps.outcome.remaining.sort();
+            steps.outcome.remaining = self.other_servers();
         }
         steps.end()
+    }
+
+    /// The state may be that of an earlier reset, with one member.
+    fn other_servers(&self) -> Vec<String> {
+        let stored = self.node.all.iter().filter(|node| Layout::of(node).server.is_some());
+        let named = stored.map(|node| name_of(&Layout::of(node), host_of(node)));
+        let mut all = BTreeSet::from_iter(named);
+        all.extend(self.members.iter().map(|member| node_of(member).to_owned()));
+        all.remove(&own_name(&self.node.prepared));
+        all.into_iter().collect()
     }
 
     async fn reset(&self, steps: &mut Steps<'_>, line: &str) -> Result<(), RecoverError> {
@@ -94,7 +104,7 @@ impl Preparation {
         Ok(())
     }
 
-    /// Also deletes the snapshot files of killed runs. They are not encrypted.
+    /// Deletes the secrets for the reset, and the unencrypted snapshot files of all runs.
     fn clean_up(&self, journal: &Journal) -> Result<(), RecoverError> {
         let reset_file =
             destination(&self.node.prepared.files.disk, &self.server.path(RESET_FILE))?;

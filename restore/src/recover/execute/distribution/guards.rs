@@ -6,10 +6,14 @@ use holdfast_vault::access::sha256;
 use holdfast_vault::format::hex;
 
 use super::Preparation;
+use super::actions::Action;
 use super::identity::node_of;
 use crate::node::control_plane::files::{FileSet, Files};
+use crate::node::control_plane::rancher::Server;
 use crate::recover::files::api_server::ApiServer;
 use crate::recover::files::findings::ForRecover;
+use crate::recover::files::journal::Move;
+use crate::recover::files::prepare::Prepared;
 use crate::recover::machine::addresses::is_local_url;
 use crate::recover::{RecoverError, failed};
 
@@ -28,6 +32,12 @@ fn refuse(text: String) -> Result<(), RecoverError> {
     Err(RecoverError::Unfit(format!("nothing was changed: {text}")))
 }
 
+/// Whether the API server of this machine answers.
+pub(super) async fn works(node: &Prepared, server: &Server) -> bool {
+    let Ok(api) = ApiServer::in_file(&node.files.disk, &server.kubeconfig()) else { return false };
+    api.lists_pods().await.is_ok()
+}
+
 impl Preparation {
     /// Whether it begins a new cluster from the vault's state.
     #[doc(hidden)]
@@ -43,10 +53,12 @@ impl Preparation {
     #[doc(hidden)]
     pub async fn check_finish(&self) -> Result<(), RecoverError> {
         self.checks.refusal(&ForRecover::Unfinishable)?;
-        if !self.actions.iter().any(|action| matches!(action, super::Action::MoveAside(_))) {
+        let works = works(&self.node.prepared, &self.server).await;
+        if self.actions.iter().any(|action| matches!(action, Action::MoveAside(_))) {
+            self.check_own_data(works)?;
+        } else if works || self.way.is_none() {
             return Ok(());
         }
-        self.check_own_data().await?;
         match &self.join {
             Some(url) => self.check_target(url).await,
             None if self.server.has("disable-etcd") => {
@@ -61,7 +73,7 @@ impl Preparation {
         FileSet::of(self.node.prepared.stored.as_ref()?).content(&self.server.path(ETCD_CA))
     }
 
-    async fn check_own_data(&self) -> Result<(), RecoverError> {
+    fn check_own_data(&self, works: bool) -> Result<(), RecoverError> {
         let (disk, name) = (&self.node.prepared.files.disk, self.server.name);
         let is_this_cluster = match self.stored_ca().zip(disk.content(&self.server.path(ETCD_CA))) {
             Some((stored, own)) if stored == own => true,
@@ -71,16 +83,17 @@ impl Preparation {
         if !is_this_cluster {
             return Ok(());
         }
-        if let Ok(api) = ApiServer::in_file(disk, &self.server.kubeconfig())
-            && api.lists_pods().await.is_ok()
-        {
+        if works {
             return refuse(format!(
                 "{name} works on this node. To replace its data all the same, run `holdfast \
                  recover --stop` first"
             ));
         }
         let has_data = disk.has(&self.server.path("db/etcd/member/snap/db"));
-        if has_data && self.resets() && !self.has_moment {
+        // The first start after a reset removes that file.
+        let run = self.node.unfinished.as_ref().filter(|run| run.moves.iter().any(Move::is_done));
+        let is_of_reset = run.is_some() && disk.has(&self.server.path("db/reset-flag"));
+        if has_data && !is_of_reset && self.resets() && !self.has_moment {
             return refuse(format!(
                 "this server has its data, which may be newer than the vault's. To keep it, follow \
                  docs/runbooks/lost-quorum.md; to give it up, give --revision {}",

@@ -10,7 +10,7 @@ use holdfast_vault::proto::Member;
 use crate::node::Command;
 use crate::node::control_plane::coverage::StoredNodes;
 use crate::node::control_plane::files::{FileSet, Files};
-use crate::node::control_plane::layout::{NODE_PASSWORD, host_of};
+use crate::node::control_plane::layout::{Layout, NODE_PASSWORD, host_of};
 use crate::node::control_plane::rancher::Server;
 use crate::node::control_plane::unit::Unit;
 use crate::recover::contents::{BOOTSTRAP, Contents};
@@ -100,11 +100,16 @@ pub(super) fn node_of(member: &Member) -> &str {
     member.name.rsplit_once('-').map_or(&member.name, |(node, _)| node)
 }
 
-/// Whether a member was that of the node which this machine becomes.
-pub(super) fn is_own(node: &Prepared, server: &Server, member: &Member) -> bool {
+/// The name of the Node on `host`.
+pub(super) fn name_of(layout: &Layout, host: &str) -> String {
+    let named = layout.server.as_ref().and_then(|server| server.service.command.flag("node-name"));
+    named.unwrap_or(host).to_lowercase()
+}
+
+/// That of the node which this machine becomes.
+pub(super) fn own_name(node: &Prepared) -> String {
     let stored = node.stored.as_ref().filter(|stored| stored.node == node.name).map(host_of);
-    let name = server.service.command.flag("node-name").or(stored).unwrap_or(&node.name);
-    node_of(member).eq_ignore_ascii_case(name)
+    name_of(&node.layout(), stored.unwrap_or(&node.name))
 }
 
 /// Warns of what must fit this node and its cluster, and cannot be checked from here.
@@ -118,7 +123,8 @@ pub(super) fn warn(node: &mut Prepared, server: &Server, members: &[Member], joi
         node.files.writes.0.remove(NODE_PASSWORD);
         node.warnings.push("the configuration is another node's: check names and addresses".into());
     }
-    let own = members.iter().filter(|member| is_own(node, server, member));
+    let name = own_name(node);
+    let own = members.iter().filter(|member| node_of(member) == name);
     let urls = own.flat_map(|member| &member.peer_urls).filter(|url| !is_local_url(url));
     let of_member = urls.filter_map(|url| host_and_port(url)?.0.parse().ok());
     let mut lost = Vec::from_iter(of_member.chain(node.old_addresses.iter().copied()));
