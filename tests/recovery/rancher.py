@@ -117,7 +117,7 @@ def with_one_command(cluster):
     refuses("e3", "serves another cluster", f"--finish --join {new['e2']}")
     installed = cluster.identity("e2")
     # Printed steps, a reset that has failed, a killed one and a last run are one recovery.
-    recover("e2", code=3)
+    expect_in(str(recover("e2", code=3)["plan"]["warnings"]), "lacks the node's address 10.0.0.2")
     on("e2", "mv /shared/programs/etcdutl /shared/programs/away")
     expect_in(recover("e2", "--finish", 1)["error"], "--cluster-reset", "etcdutl")
     on("e2", "mv /shared/programs/away /shared/programs/etcdutl")
@@ -127,16 +127,16 @@ def with_one_command(cluster):
     on("e2", "holdfast undo --yes")
     eventually(lambda: on("e2", f"systemctl is-active {cluster.unit}"))
     expect(cluster.identity("e2") == installed, "the installer's cluster is not back")
+    has_started = f"grep -q 's  started' said && test ! -e {cluster.folder}/server/db/reset-flag"
     # A run for the newest state does not go on with an earlier one.
-    kill("e2", f"--snapshot {cluster.first_snapshot}", "grep -q 's  started' said")
+    kill("e2", f"--snapshot {cluster.first_snapshot}", has_started)
     on("e2", "holdfast recover --stop --yes")
     refuses("e2", "give --revision", "--finish")
     on("e2", "holdfast undo --yes")
-    kill("e2", "", "grep -q 's  started' said")
+    kill("e2", "", has_started)
     first = recover("e2", "--finish")
     expect("--cluster-reset" not in str(first["plan"]["steps"]), first)
     expect(first["outcome"]["remaining"] == ["e1", "e3"] and AGENT_TOKEN not in json.dumps(first), first)
-    expect_in(str(first["plan"]["warnings"]), "lacks the node's address 10.0.0.2")
     refuses("e1", "etcd still runs on e2", "--finish")
     for node in ("e1", "e3"):
         recover(node, vault=first["next_command"].removeprefix("holdfast recover"))

@@ -109,22 +109,15 @@ impl<'a> ErrorResponse<'a> {
     /// meaning.
     pub(super) fn store_error(&self, name: &str) -> Option<StoreError> {
         let code = self.field("Code").unwrap_or_default();
+        // Only the answers of STS have this element.
+        if self.body.contains("<ErrorResponse") && self.status < 500 && code != "Throttling" {
+            return Some(self.of_sts(name.to_owned(), code));
+        }
         let name = name.to_owned();
         let denied = |detail: String, advice: String| {
             Some(StoreError::Denied { name: name.clone(), detail, advice })
         };
-        // Only the answers of STS, which exchanges a web identity for keys, have this element.
-        let is_of_sts = self.body.contains("<ErrorResponse");
         match (self.status, code) {
-            (_, "IDPCommunicationError") => {
-                Some(StoreError::Unreachable { name, detail: self.brief() })
-            }
-            (400..=403, _) if is_of_sts && code != "Throttling" => denied(
-                format!("STS refuses the web identity: {}", self.brief()),
-                "check AWS_ROLE_ARN, the role's trust policy and identity provider, and the token \
-                 in AWS_WEB_IDENTITY_TOKEN_FILE"
-                    .to_owned(),
-            ),
             (_, "NoSuchBucket" | "ContainerNotFound") => Some(StoreError::NoBucket {
                 bucket: self.field("BucketName").map_or_else(|| bucket_of(&name), str::to_owned),
                 server: self.server.map(|server| format!(" at {server}")).unwrap_or_default(),
@@ -187,6 +180,17 @@ impl<'a> ErrorResponse<'a> {
             (400, _) => Some(StoreError::Unsupported { name, detail: self.brief() }),
             _ => None,
         }
+    }
+
+    /// STS exchanges a web identity for keys.
+    fn of_sts(&self, name: String, code: &str) -> StoreError {
+        if code == "IDPCommunicationError" {
+            return StoreError::Unreachable { name, detail: self.brief() };
+        }
+        let detail = format!("STS refuses the web identity: {}", self.brief());
+        let advice = "check AWS_ROLE_ARN, the role's trust policy and identity provider, and the \
+                      token in AWS_WEB_IDENTITY_TOKEN_FILE";
+        StoreError::Denied { name, detail, advice: advice.to_owned() }
     }
 
     /// Stores report a full disk or quota with many codes: 403 QuotaExceeded, 507

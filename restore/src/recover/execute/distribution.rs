@@ -88,6 +88,45 @@ fn placed(run: &Journal, way: (Way, i64), request: &Request, works: bool) -> Opt
     run.way.filter(|own| run.is_placed && (*own == way || own.0 == way.0 && is_newest && works))
 }
 
+/// The way, its actions, and the snapshot file that they need. `revision` is the vault's.
+async fn choose_actions(
+    Node { prepared, unfinished, .. }: &mut Node,
+    server: &Server,
+    request: &Request,
+    revision: i64,
+) -> (Option<(Way, i64)>, Vec<Action>, Option<String>) {
+    if request.keeps_data {
+        return (None, vec![Action::Restart], None);
+    }
+    let restores = request.join.is_none();
+    let way = if restores { (Way::Restore, revision) } else { (Way::Join, 0) };
+    let works = guards::works(prepared, server).await;
+    if let Some(placed) = unfinished.as_ref().and_then(|run| placed(run, way, request, works)) {
+        prepared.warnings.extend(restores.then(|| {
+            format!("an earlier run has restored revision {}, and this one goes on", placed.1)
+        }));
+        return (Some(placed), vec![Action::Stop, Action::Start], None);
+    }
+    let time = text::file_time(request.now_ms);
+    let path = restores.then(|| server.path(&format!("holdfast-{time}.db")));
+    (Some(way), actions::to_replace(prepared, server, path.as_deref(), &time), path)
+}
+
+/// k3s and rke2 do not raise the revision, so the snapshot file has the higher one.
+async fn bump_to(
+    vault: &Vault,
+    selected: &Selected,
+    state: &StateReader,
+    request: &Request,
+) -> Result<Option<i64>, RecoverError> {
+    let mark = match request.is_of_file() {
+        true => file::high_water(&state.reader.facts(), None),
+        false => point::high_water(vault.chain(), selected).await,
+    };
+    let mark = (&mark, request.now_ms);
+    Ok(BumpDecision::decide(BumpChoice::Auto, state.revision(), mark, true).map_err(failed)?.to)
+}
+
 impl Preparation {
     /// Makes the plan for a node of `program`.
     ///
@@ -113,68 +152,41 @@ impl Preparation {
             .layout()
             .server
             .ok_or_else(|| RecoverError::Unfit(format!("this node does not run {program}")))?;
-        let (token, restores) =
-            (server.path("token"), request.join.is_none() && !request.keeps_data);
-        let (members, join) = (state.reader.facts().members, request.join.as_deref());
-        identity::choose_token(prepared, vault.chain(), &contents, &token).await?;
-        identity::warn(prepared, &server, &members, join);
-        let join = join.map(|target| identity::join_url(&server, target));
+        let restores = request.join.is_none() && !request.keeps_data;
+        let members = state.reader.facts().members;
+        identity::choose_token(prepared, vault.chain(), &contents, &server.path("token")).await?;
+        identity::warn(prepared, &server, &members, request.join.as_deref());
+        let join = request.join.as_ref().map(|target| identity::join_url(&server, target));
         if !request.keeps_data {
             identity::configure(prepared, &server, join.as_deref());
         }
         let agent = Agent::of(prepared, request.supply.as_ref())?;
         let checks = Checks::run(prepared, request.now_ms).await?;
         let writers = if restores { &[][..] } else { &node.all };
-        prepared
-            .add_keys(vault.chain(), &contents, writers, restores && !request.accepts_missing_keys)
-            .await?;
+        let must_have_all = restores && !request.accepts_missing_keys;
+        prepared.add_keys(vault.chain(), &contents, writers, must_have_all).await?;
         prepared.spare_folders_of_server();
 
-        let (revision, is_of_file) = (state.revision(), request.is_of_file());
-        let mark = match is_of_file {
-            true => file::high_water(&state.reader.facts(), None),
-            false => point::high_water(vault.chain(), selected).await,
-        };
-        let bump = BumpDecision::decide(BumpChoice::Auto, revision, (&mark, request.now_ms), true);
-        let bump_to = bump.map_err(failed)?.to;
-        let way = if restores { (Way::Restore, revision) } else { (Way::Join, 0) };
-        let works = guards::works(prepared, &server).await;
-        let placed = node.unfinished.as_ref().and_then(|run| placed(run, way, request, works));
-        prepared.warnings.extend(placed.filter(|_| restores).map(|(_, revision)| {
-            format!("an earlier run has restored revision {revision}, and this one goes on with it")
-        }));
-        let way = (!request.keeps_data).then(|| placed.unwrap_or(way));
-        let time = text::file_time(request.now_ms);
-        let path = restores.then(|| server.path(&format!("holdfast-{time}.db")));
-        let path = path.filter(|_| placed.is_none());
-        let mut actions = match (way, placed) {
-            (None, _) => vec![Action::Restart],
-            (_, Some(_)) => vec![Action::Stop, Action::Start],
-            _ => actions::to_replace(prepared, &server, path.as_deref(), &time),
-        };
+        let revision = state.revision();
+        let bump_to = bump_to(vault, selected, &state, request).await?;
+        let (way, mut actions, path) = choose_actions(&mut node, &server, request, revision).await;
         actions.extend(agent.as_ref().map(|_| Action::BackUp));
+        let prepared = &node.prepared;
         let mut files = planned_files(prepared, path.as_ref())?;
         let binary = agent.as_ref().and_then(|agent| agent.binary.as_deref());
         let binary = binary.map(|path| destination(&prepared.files.disk, path)).transpose()?;
         files.extend(binary.map(|path| PlannedFile { path, replaces: false }));
-        let steps = actions.iter().flat_map(|action| action.lines(prepared, &server)).collect();
-        let notes = selected.warnings().map(str::to_owned);
+        let notes = selected.warnings().map(str::to_owned).collect();
         let plan = DistributionPlan {
             distribution: program,
             files_from: files_from(prepared),
             vault: state_from(vault, selected, revision),
-            is_of_file,
+            is_of_file: request.is_of_file(),
             revision,
             files,
             removed_files: prepared.files.removed.iter().cloned().collect(),
-            steps,
-            warnings: prepared
-                .warnings
-                .iter()
-                .cloned()
-                .chain(checks.warnings())
-                .chain(notes)
-                .collect(),
+            steps: actions.iter().flat_map(|action| action.lines(prepared, &server)).collect(),
+            warnings: [prepared.warnings.clone(), checks.warnings(), notes].concat(),
         };
         Ok(Preparation {
             plan,

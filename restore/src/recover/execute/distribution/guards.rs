@@ -28,7 +28,7 @@ fn client() -> reqwest::ClientBuilder {
     reqwest::Client::builder().no_proxy().timeout(TIMEOUT)
 }
 
-fn refuse(text: String) -> Result<(), RecoverError> {
+fn refuse(text: &str) -> Result<(), RecoverError> {
     Err(RecoverError::Unfit(format!("nothing was changed: {text}")))
 }
 
@@ -62,7 +62,7 @@ impl Preparation {
         match &self.join {
             Some(url) => self.check_target(url).await,
             None if self.server.has("disable-etcd") => {
-                refuse("this server runs no etcd: recover one that does, and give --join".into())
+                refuse("this server runs no etcd: recover one that does, and give --join")
             }
             None => self.check_others().await,
         }
@@ -84,7 +84,7 @@ impl Preparation {
             return Ok(());
         }
         if works {
-            return refuse(format!(
+            return refuse(&format!(
                 "{name} works on this node. To replace its data all the same, run `holdfast \
                  recover --stop` first"
             ));
@@ -94,7 +94,7 @@ impl Preparation {
         let run = self.node.unfinished.as_ref().filter(|run| run.moves.iter().any(Move::is_done));
         let is_of_reset = run.is_some() && disk.has(&self.server.path("db/reset-flag"));
         if has_data && !is_of_reset && self.resets() && !self.has_moment {
-            return refuse(format!(
+            return refuse(&format!(
                 "this server has its data, which may be newer than the vault's. To keep it, follow \
                  docs/runbooks/lost-quorum.md; to give it up, give --revision {}",
                 self.plan.revision
@@ -129,7 +129,7 @@ impl Preparation {
         if running.is_empty() {
             return Ok(());
         }
-        refuse(format!(
+        refuse(&format!(
             "etcd still runs on {}, and you would have two clusters. Give --join, or run \
              `holdfast recover --stop` there",
             running.join(", ").escape_debug()
@@ -150,14 +150,14 @@ impl Preparation {
         };
         let ca = match asking.await {
             Ok(ca) => ca,
-            Err(error) => return refuse(format!("no server answers at {url} ({error})")),
+            Err(error) => return refuse(&format!("no server answers at {url} ({error})")),
         };
         let token = self.node.prepared.files.text(&self.server.path("token")).unwrap_or_default();
         let digest = token.strip_prefix("K10").and_then(|rest| Some(rest.split_once("::")?.0));
         // Of a chain, only the root counts.
         let is_single = String::from_utf8_lossy(&ca).matches("BEGIN CERTIFICATE").count() < 2;
         if is_single && digest.is_some_and(|digest| digest != hex(&sha256(&ca))) {
-            return refuse(format!("{url} serves another cluster: recover that node first"));
+            return refuse(&format!("{url} serves another cluster: recover that node first"));
         }
         Ok(())
     }

@@ -57,7 +57,9 @@ pub(super) async fn choose_token(
     // The installer has made a new password too, and the cluster knows the node by its old one.
     let password = node.stored.as_ref().and_then(|it| FileSet::of(it).read(NODE_PASSWORD).ok());
     password.into_iter().for_each(|file| node.files.put(file));
-    node.warnings.push(format!("{path} becomes the one that opens this data"));
+    node.warnings.push(format!(
+        "{path} becomes the one that opens this data; a `--token-file` of the unit must hold the same"
+    ));
     Ok(())
 }
 
