@@ -9,6 +9,7 @@ use crate::node::control_plane::coverage::{Coverage, StoredNodes};
 use crate::node::control_plane::files::{Disk, Files};
 use crate::node::control_plane::tests::{Machine, collected};
 use crate::recover::execute::steps::write_files;
+use crate::recover::files::findings;
 use crate::recover::files::folders::absent_mounts;
 use crate::recover::files::journal::Journal;
 use crate::recover::files::prepare::{Identity, Prepared};
@@ -244,7 +245,7 @@ fn nothing_is_written_to_the_folders_that_k3s_makes_and_no_file_is_promised_ther
         let node = Machine::with(&[]).plan(&stored, None, None);
         assert!(stored.files.iter().any(|file| file.path == path) && !node.files.has(&path));
         assert!(node.files.folders.iter().all(|folder| !folder.path.contains("/tls")));
-        format!("{:?}", crate::recover::files::findings::of_files(&node, 0))
+        format!("{:?}", findings::of_files(&node, 0))
     };
     assert_eq!(judge("server-ca.crt"), "[]");
     assert!(judge("oidc.crt").contains("keep it elsewhere"));
@@ -286,7 +287,7 @@ fn etcd_must_own_a_key_that_only_its_owner_may_read() {
         let key = stored.files.iter_mut().find(|file| file.path == "/etc/key").unwrap();
         (key.user, key.uid, key.mode) = (user.to_owned(), uid, 0o600);
         let node = Machine::with(&[]).plan(&stored, None, None);
-        assert_eq!(crate::recover::files::findings::invalid_files(&node).len(), faults, "{user}");
+        assert_eq!(findings::invalid_files(&node).len(), faults, "{user}");
     }
 }
 
@@ -318,7 +319,7 @@ fn a_broken_manifest_gives_way_to_the_stored_one() {
     let node = machine.plan(&stored, None, None);
     assert_eq!(*node.files.text(API_SERVER).unwrap(), manifest);
     assert!(
-        matches!(&crate::recover::files::findings::invalid_files(&node)[..], [(path, _)] if path.ends_with("config.yaml"))
+        matches!(&findings::invalid_files(&node)[..], [(path, _)] if path.ends_with("config.yaml"))
     );
 }
 
@@ -423,8 +424,9 @@ fn files_of_an_older_agent_give_neither_a_promise_nor_an_alarm() {
     let omitted = vec![OmittedFile { path: "/data/etcd".to_owned(), ..OmittedFile::default() }];
     let stored =
         NodeFiles { host: String::new(), omitted, ..collected(&[UNIT, (SETTINGS, CONFIGURED)]) };
-    let warnings = Machine::with(&[]).plan(&stored, None, None).warnings;
-    assert!(warnings.concat().contains("modes of directories"), "{warnings:?}");
+    let mut warnings = findings::of_files(&Machine::with(&[]).plan(&stored, None, None), 0);
+    warnings.retain(|finding| finding.weight().1 == findings::ForRecover::Warning);
+    assert!(warnings[0].advice().contains("modes of directories"), "{warnings:?}");
     let nodes = StoredNodes { current: vec![stored], unreadable: Vec::new() };
     let found = Coverage::judge(&nodes, &Facts::default(), &[], 0);
     assert!(!found.recoverable && found.missing.is_empty(), "{found:?}");
