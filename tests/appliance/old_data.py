@@ -174,6 +174,19 @@ def take_over_that_fails() -> None:
     assert not only.is_checked() and only.log.read_text().count("Took over") == 2
 
 
+def killed_after_a_take_over() -> None:
+    """The vault has the new timeline, but the member has not heard of it."""
+    only, _ = damage_end_of_log(does_compact=True, is_lost=True)
+    (only.volume / "agent/take-over").mkdir()
+    assert "history differs" in only.command("backup", "--take-over").stdout
+    assert only.call("kv/put", key=b"later")
+    stop(only)
+    only.start()
+    wait_for("the check", only.is_checked)
+    assert {"apart", "later"} <= only.keys()
+    only.retries("get", "later")
+
+
 def backup_beside_a_stopped_member() -> None:
     cluster = Cluster(3)
     gone, *_ = cluster.begin()
@@ -360,4 +373,4 @@ OLD_DATA = [old_volumes, old_volumes_and_a_late_store, old_volumes_that_compact_
             damaged_commits_that_hide_a_write, damaged_log_that_hides_a_write,
             take_over_beside_a_lost_log, unreadable_record_vouches_for_no_start,
             old_volume_after_the_log_was_switched_off, take_over_that_fails,
-            backup_beside_a_stopped_member, damaged_snapshot_stops_no_member]
+            killed_after_a_take_over, backup_beside_a_stopped_member, damaged_snapshot_stops_no_member]
