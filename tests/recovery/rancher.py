@@ -119,7 +119,11 @@ def with_one_command(cluster):
     # Printed steps, a reset that has failed, a killed one and a last run are one recovery.
     expect_in(str(recover("e2", code=3)["plan"]["warnings"]), "lacks the node's address 10.0.0.2")
     on("e2", "mv /shared/programs/etcdutl /shared/programs/away")
+    # The name of the snapshot file is taken, as by an earlier run in the same second.
+    server = f"{cluster.folder}/server"
+    on("e2", f"for n in $(seq 0 120); do touch {server}/holdfast-$(date -ud +${{n}}sec +%Y%m%d-%H%M%S).db; done")
     expect_in(recover("e2", "--finish", 1)["error"], "--cluster-reset", "etcdutl")
+    on("e2", f"find {server} -maxdepth 1 -name 'holdfast-*.db' -empty -delete")
     on("e2", "mv /shared/programs/away /shared/programs/etcdutl")
     kill("e2", "", f"test -e {cluster.folder}/server/db/reset-flag")
     eventually(lambda: on("e2", "test -z \"$(pgrep -f 'cluster-rese[t]')\""))

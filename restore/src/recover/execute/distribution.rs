@@ -108,7 +108,11 @@ async fn choose_actions(
         return (Some(placed), vec![Action::Stop, Action::Start], None);
     }
     let time = text::file_time(request.now_ms);
-    let path = restores.then(|| server.path(&format!("holdfast-{time}.db")));
+    // An earlier run may have had the same second.
+    let endings = [String::new()].into_iter().chain((2..1000).map(|number| format!("-{number}")));
+    let paths = Vec::from_iter(endings.map(|end| server.path(&format!("holdfast-{time}{end}.db"))));
+    let free = paths.iter().find(|path| !prepared.files.exists(path)).unwrap_or(&paths[0]);
+    let path = restores.then(|| free.clone());
     (Some(way), actions::to_replace(prepared, server, path.as_deref(), &time), path)
 }
 
