@@ -36,5 +36,7 @@ pub use losses::Holders;
 pub use mark::{Distance, Mark, Pause, Period};
 pub use moments::Moments;
 pub use timeline::{Break, Breaks, Timeline};
+#[doc(hidden)]
+pub use trace::Fate;
 pub use trace::{GoneIn, Relations, Trace, Version};
 pub use watch::Watch;

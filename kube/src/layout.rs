@@ -16,6 +16,8 @@ pub const NAMESPACES: &str = "namespaces";
 pub const CLAIMS: &str = "persistentvolumeclaims";
 /// The folder of PersistentVolumes.
 pub const VOLUMES: &str = "persistentvolumes";
+/// The folder of Nodes.
+pub(crate) const NODES: &str = "minions";
 /// The folder of Services.
 pub const SERVICES: &str = "services/specs";
 /// The folder of ServiceAccounts.

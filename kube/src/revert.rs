@@ -2,33 +2,34 @@
 //!
 //! What must hold: only that object is written, and only if its content is still the one that the
 //! plan has shown. Its status, owners and finalizers stay, and so do the fields that controllers
-//! have set (see `fields`). The plan is the API server's own dry run.
+//! have set (see `fields`). The diff is the API server's own dry run. An undelete's plan with this
+//! one overwrite judges it, and the same writer carries it out.
 
 mod fields;
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
+pub(crate) use fields::is_bookkeeping;
 pub use fields::{Controllers, is_status_change};
 
-use crate::client::{ApiError, Client, Method};
+use crate::client::{ApiError, Client};
 use crate::layout::Place;
 use crate::print::{diff, plain};
 use crate::resources::Resource;
 use crate::undelete::cluster::{collection, member};
 use crate::undelete::overwrite::{
-    Untouched, Writer, Written, for_replacement, reason_not_to_overwrite,
+    MAX_ATTEMPTS, Untouched, Unwritten, Writer, Written, reason_not_to_overwrite, set_managers,
 };
-use crate::{Object, Unknown};
+use crate::undelete::{Options, Plan, Request};
+use crate::{Object, State, Unknown};
 use fields::Path;
 
 /// The field manager of a revert.
 pub const MANAGER: &str = "holdfast-revert";
-/// How often a write may collide with one of the status.
-const MAX_ATTEMPTS: usize = 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Why an object is not reverted.
@@ -148,35 +149,36 @@ impl<'a> Live<'a> {
             return Err(RevertError::Refused(reason));
         }
         // The API server knows best which fields cannot be changed, so its refusal comes first.
-        let path =
-            format!("{}?fieldManager={MANAGER}&fieldValidation=Strict&dryRun=All", self.path);
-        let dry_run = async |wanted: &Object, now: &Object| {
-            self.client.call(Method::PUT, &path, Some(&for_replacement(wanted, now))).await
-        };
-        let result = self.replace(&old, dry_run).await?.into();
+        let (result, _) = self.overwrite(&old, true).await?;
         match untouched {
-            Some(Untouched::Refused(reason)) => Err(RevertError::Refused(reason)),
+            Some(Untouched::Refused(reason) | Untouched::Fixed(reason)) => {
+                Err(RevertError::Refused(reason))
+            }
             _ => Ok(Revert { live: self, old, result }),
         }
     }
 
-    /// Calls `put` with the wanted content and the present object, unless its content has changed.
-    async fn replace<T>(
+    /// Writes nothing if the content has changed since it was read.
+    async fn overwrite(
         &self,
         old: &Object,
-        put: impl AsyncFn(&Object, &Object) -> Result<T, ApiError>,
-    ) -> Result<T, RevertError> {
-        for _ in 0..MAX_ATTEMPTS {
-            let now = read(self.client, &self.path).await?;
-            if now.uid() != self.object.uid() || !fields::changes(&self.object, &now).is_empty() {
-                break;
-            }
-            match put(&self.controllers.with_controlled(old, &now), &now).await {
-                Err(error) if error.code == 409 => {}
-                answer => return Ok(answer?),
-            }
-        }
-        Err(RevertError::Changed)
+        is_dry_run: bool,
+    ) -> Result<(Object, Written), RevertError> {
+        let wanted = |now: &Object| {
+            (now.uid() == self.object.uid() && fields::changes(&self.object, now).is_empty())
+                .then(|| self.controllers.with_controlled(old, now))
+        };
+        let writer = Writer {
+            client: self.client,
+            manager: MANAGER,
+            drops_unknown_fields: false,
+            is_dry_run,
+        };
+        writer.overwrite(&self.path, wanted).await.map_err(|reason| match reason {
+            Unwritten::Api(error) => error.into(),
+            Unwritten::Deleted => RevertError::Deleted,
+            Unwritten::Changed => RevertError::Changed,
+        })
     }
 }
 
@@ -184,6 +186,29 @@ impl<'a> Revert<'a> {
     /// Whether it changes the object.
     pub fn writes(&self) -> bool {
         !fields::changes(&self.live.object, &self.result).is_empty()
+    }
+
+    /// The plan of this one overwrite, which says whether the cluster has what the old version
+    /// needs. `state` is the backup at the time of that version.
+    ///
+    /// # Errors
+    /// The API server does not answer.
+    #[doc(hidden)]
+    pub async fn judge<'s>(
+        &self,
+        state: &'s State,
+        place: &Place,
+        keep_going: bool,
+    ) -> Result<Plan<'s>, ApiError>
+    where
+        'a: 's,
+    {
+        let request = Request {
+            options: Options { has_names: true, overwrite: true, keep_going, ..Options::default() },
+            reverts_to: Some(self.live.controllers.with_controlled(&self.old, &self.live.object)),
+            ..Request::default()
+        };
+        Plan::of(state, std::slice::from_ref(place), self.live.client, request).await
     }
 
     /// Whether it changes only labels and annotations.
@@ -226,10 +251,7 @@ impl<'a> Revert<'a> {
     /// # Errors
     /// See [`RevertError`].
     pub async fn write(self) -> Result<Applied<'a>, RevertError> {
-        let Live { client, path, .. } = &self.live;
-        let writer = Writer { client, manager: MANAGER, drops_unknown_fields: false };
-        let put = async |wanted: &Object, now: &Object| writer.overwrite(path, wanted, now).await;
-        let (result, written) = self.live.replace(&self.old, put).await?;
+        let (result, written) = self.live.overwrite(&self.old, false).await?;
         Ok(Applied { revert: Revert { result, ..self }, written })
     }
 }
@@ -273,18 +295,10 @@ impl Applied<'_> {
             if now.uid() != result.uid() || controllers.is_edit(result, &now) {
                 break;
             }
-            let managers = fields::managers_after(old, &now);
-            // An empty list would change nothing; one empty entry clears it.
-            let managers = if managers.is_empty() { json!([{}]) } else { Value::from(managers) };
-            let version = now.text("/metadata/resourceVersion");
-            let patch =
-                json!({"metadata": {"resourceVersion": version, "managedFields": managers}});
-            match client
-                .call(Method::PATCH, &format!("{path}?fieldManager=holdfast"), Some(&patch))
-                .await
-            {
+            let version = Some(now.text("/metadata/resourceVersion"));
+            match set_managers(client, path, fields::managers_after(old, &now), version).await {
                 Err(error) if error.code == 409 => {}
-                answer => return Ok(answer.map(drop)?),
+                answer => return Ok(answer?),
             }
         }
         Err(RevertError::Refused("others keep writing it"))

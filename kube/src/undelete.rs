@@ -2,10 +2,11 @@
 //!
 //! ```text
 //! scope     what went with the named objects
-//!  └ plan      looks at the cluster, and decides for each object: rules, exclusions, helm;
-//!    │         retention, volumes, snapshots, stateful; versions, webhooks, operators
-//!    └ execute    retains the disks, creates in stages or overwrites, then sets the owners
-//!      └ verify     reads everything again, then gives back the field managers
+//!  └ live      reads what the plan asks about: each object is found, absent or unreadable
+//!    └ planner    decides, without I/O: context, rules, exclusions; storage, needs, nodes, helm;
+//!      │          versions, webhooks, operators
+//!      └ execute    retains the disks, creates in stages or overwrites, then sets the owners
+//!        └ verify     reads everything again, then gives back the field managers
 //! ```
 //!
 //! Objects get new UIDs, and the garbage collector deletes whatever names an old one. So owners are
@@ -13,22 +14,28 @@
 //! state there is: a retry and a second run both look at the cluster and go on from what they find.
 
 pub(crate) mod cluster;
+mod context;
 mod exclusions;
 mod execute;
 mod fields;
 mod helm;
+mod live;
+mod needs;
+mod nodes;
 mod operators;
 pub(crate) mod overwrite;
 mod plan;
+mod planner;
+pub(crate) mod present;
 mod report;
-mod retention;
 mod rules;
 mod scope;
-mod snapshots;
 mod stateful;
+mod storage;
+#[cfg(test)]
+mod tests;
 pub(crate) mod verify;
 mod versions;
-mod volumes;
 mod webhooks;
 mod workloads;
 
@@ -40,7 +47,9 @@ pub use plan::{Action, Plan, Step};
 pub use report::{Outcome, Report};
 pub use rules::portable;
 pub use stateful::is_claim_of;
-pub use volumes::volume_of;
+pub use storage::volume_of;
+#[doc(hidden)]
+pub use {context::Request, present::is_current};
 
 use crate::Object;
 
@@ -84,6 +93,12 @@ pub struct Options {
     pub wait: Duration,
     /// The time in milliseconds since 1970.
     pub now_ms: i64,
+}
+
+/// The objects that the pods of a workload use.
+#[doc(hidden)]
+pub fn used_by(workload: &Object) -> Vec<crate::layout::Place> {
+    workloads::references(workload).collect()
 }
 
 /// Whether an undelete has begun with this object and not finished.

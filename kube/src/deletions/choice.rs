@@ -9,7 +9,7 @@ use super::trace::{GoneIn, Trace};
 
 /// Leaves out the controllers' deletions, if there are others.
 fn deliberate<'d, 't>(all: impl Iterator<Item = &'d Deletion<'t>>) -> Vec<&'d Deletion<'t>> {
-    let (routine, others): (Vec<_>, Vec<_>) = all.partition(|deletion| deletion.is_routine);
+    let (routine, others): (Vec<_>, Vec<_>) = all.partition(|deletion| deletion.is_automatic());
     if others.is_empty() { routine } else { others }
 }
 
@@ -74,7 +74,7 @@ pub fn last_keys<'t>(
 
 /// The objects that `matches` among those that were deleted in a period, without what they took.
 /// Of two deletions of one object or release the first counts, because it has the original.
-/// A controller's deletion counts only if `is_named`.
+/// What may have gone on purpose counts only if `is_named`.
 pub fn between<'t>(
     deletions: &[Deletion<'t>],
     period: Period,
@@ -118,16 +118,30 @@ pub fn runs<'d, 't>(deletions: &[&'d Deletion<'t>]) -> Vec<Vec<&'d Deletion<'t>>
 /// The objects that are still missing after deliberate deletions in or near the time from `first`
 /// to `last`. Where times are unknown, all count that may have been that near.
 pub fn nearby<'t>(deletions: &[Deletion<'t>], first: Mark, last: Mark) -> Vec<&'t Trace> {
+    missing_near(deletions.iter().filter(|one| is_accident(one)), first, last)
+}
+
+/// The same for the objects that a period leaves out.
+#[doc(hidden)]
+pub fn nearby_by_name<'t>(deletions: &[Deletion<'t>], first: Mark, last: Mark) -> Vec<&'t Trace> {
+    missing_near(deletions.iter().filter(|one| !one.is_routine && one.needs_name()), first, last)
+}
+
+fn missing_near<'d, 't: 'd>(
+    all: impl Iterator<Item = &'d Deletion<'t>>,
+    first: Mark,
+    last: Mark,
+) -> Vec<&'t Trace> {
     let is_near = |trace: &&Trace| {
         Pause::NEARBY.distance(trace.began, first) != Distance::Far
             && Pause::NEARBY.distance(last, trace.began) != Distance::Far
     };
-    let (mut keys, all) = (HashSet::new(), deletions.iter().filter(|one| is_accident(one)));
+    let mut keys = HashSet::new();
     let found = all.flat_map(Deletion::missing).filter(is_near);
     found.filter(|trace| keys.insert(&trace.key)).collect()
 }
 
 /// Whether someone may have done it by mistake. A restore of the cluster is no such deletion.
 fn is_accident(deletion: &Deletion<'_>) -> bool {
-    !deletion.is_routine && deletion.unseen() != Some(GoneIn::Restore)
+    !deletion.needs_name() && deletion.unseen() != Some(GoneIn::Restore)
 }

@@ -1,4 +1,4 @@
-//! Names of release d1d8821, for programs that were written against it. Holdfast does not use them.
+//! Names of earlier releases, for programs that were written against them. Holdfast does not use them.
 
 use super::{Deletion, Mark, Relations, Trace, is_container, is_inside};
 use crate::layout::Place;
@@ -30,6 +30,11 @@ pub fn is_near(earlier: Mark, later: Mark, limit_ms: i64) -> bool {
 impl Trace {
     fn known_relations(&self) -> Option<&Relations> {
         self.version.as_ref()?.relations.as_deref()
+    }
+
+    /// Whether nothing has its name, although it is wanted. See [`Deletion::missing`].
+    pub fn is_still_missing(&self) -> bool {
+        !self.exists && self.is_open()
     }
 
     /// The object's UID, if a value of it could be read.

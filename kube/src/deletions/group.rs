@@ -5,8 +5,8 @@
 use std::collections::HashMap;
 
 use super::mark::{Mark, Pause};
-use super::trace::{GoneIn, Trace};
-use crate::layout::{DEFINITIONS, NAMESPACES, Place, SERVICES};
+use super::trace::{Fate, GoneIn, Trace};
+use crate::layout::{DEFINITIONS, NAMESPACES, NODES, Place, SERVICES};
 
 /// An object that someone deleted.
 #[derive(Debug, Clone)]
@@ -22,7 +22,7 @@ pub struct Root<'t> {
 pub struct Deletion<'t> {
     /// Oldest first, and never empty.
     pub roots: Vec<Root<'t>>,
-    /// Whether a controller removed one of its own objects.
+    /// Whether a controller removed one of its own objects, and nothing is lost with it.
     pub is_routine: bool,
 }
 
@@ -37,6 +37,18 @@ impl<'t> Root<'t> {
         let records =
             self.traces().filter(|own| self.trace.is_uninstall && own.is_release_record());
         records.chain([self.trace]).filter_map(|trace| trace.successor).min()
+    }
+
+    /// What has become of it. A release is there if any of its records is.
+    #[doc(hidden)]
+    pub fn fate(&self) -> Fate {
+        let records =
+            self.traces().filter(|own| self.trace.is_uninstall && own.is_release_record());
+        let fates = Vec::from_iter(records.chain([self.trace]).map(Trace::fate));
+        [Fate::Replaced, Fate::Back]
+            .into_iter()
+            .find(|own| fates.contains(own))
+            .unwrap_or(Fate::Missing)
     }
 }
 
@@ -71,12 +83,32 @@ impl<'t> Deletion<'t> {
         self.roots.iter().flat_map(Root::traces)
     }
 
-    /// The objects that no controller makes, and that the newest state lacks. A volume that
-    /// Kubernetes has destroyed counts as part of its claim.
+    /// The objects that are not back: they are missing or replaced. Lists, counts and commands all
+    /// go by this.
     pub fn missing(&self) -> impl Iterator<Item = &'t Trace> {
-        let counts = |own: &&Trace| !own.is_routine() && own.relations().destroyed_with.is_none();
-        let taken = self.roots.iter().flat_map(|root| root.taken.iter().copied()).filter(counts);
-        self.root_traces().chain(taken).filter(|trace| !trace.exists)
+        let roots = self.roots.iter().filter(|root| root.fate() != Fate::Back);
+        let taken = self.roots.iter().flat_map(|root| root.taken.iter().copied());
+        roots.map(|root| root.trace).chain(taken.filter(|trace| trace.is_open()))
+    }
+
+    /// Whether a controller may have carried all of it out on purpose.
+    pub(super) fn is_automatic(&self) -> bool {
+        self.root_traces().all(Trace::is_automatic)
+    }
+
+    /// Whether a period leaves it out. A Node or a controller's object may have gone on purpose,
+    /// and a release cannot return beside the one that has replaced it.
+    #[doc(hidden)]
+    pub fn needs_name(&self) -> bool {
+        let is_replaced_release =
+            self.release().is_some() && self.roots[0].fate() == Fate::Replaced;
+        self.is_automatic() || self.is_of_node() || is_replaced_release
+    }
+
+    /// Whether it is that of a Node, which only its name brings back.
+    #[doc(hidden)]
+    pub fn is_of_node(&self) -> bool {
+        self.roots[0].trace.place.folder == NODES
     }
 }
 
@@ -179,27 +211,27 @@ pub fn group<'t>(traces: impl IntoIterator<Item = &'t Trace>) -> Vec<Deletion<'t
     for root in roots(&traces) {
         // `kubectl delete secrets --all` also removes those that have a controller.
         let trace = root.trace;
-        let can_join = !trace.stands_alone() && (!trace.is_routine() || trace.is_ambiguous());
+        let can_join = !trace.stands_alone() && (!trace.is_automatic() || trace.is_ambiguous());
         let entry = open.get(&*trace.place.namespace).copied().filter(|at| {
             can_join
                 && deletions[*at].unseen() == trace.unseen
                 && Pause::ENTRY.joins(deletions[*at].last_began(), trace.began)
         });
         let at = entry.unwrap_or_else(|| {
-            deletions.push(Deletion { roots: Vec::new(), is_routine: true });
+            deletions.push(Deletion { roots: Vec::new(), is_routine: false });
             deletions.len() - 1
         });
-        deletions[at].is_routine &= trace.is_routine();
         deletions[at].roots.push(root);
         if can_join {
             open.insert(&trace.place.namespace, at);
         }
     }
     // Objects with controllers share an entry only if a deliberate deletion is among them.
-    let alone = |root| Deletion { roots: vec![root], is_routine: true };
-    let (routine, mut all): (Vec<_>, Vec<_>) =
-        deletions.into_iter().partition(|one| one.is_routine);
-    all.extend(routine.into_iter().flat_map(|one| one.roots).map(alone));
+    let alone =
+        |root: Root<'t>| Deletion { is_routine: root.trace.is_routine(), roots: vec![root] };
+    let (automatic, mut all): (Vec<_>, Vec<_>) =
+        deletions.into_iter().partition(Deletion::is_automatic);
+    all.extend(automatic.into_iter().flat_map(|one| one.roots).map(alone));
     all.sort_by_key(Deletion::began);
     all
 }

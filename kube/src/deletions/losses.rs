@@ -97,7 +97,7 @@ impl<'a> Holders<'a> {
             for root in deletion.roots.iter().filter(|_| !deletion.is_routine) {
                 let is_back = root.successor().is_some();
                 let is_lost = |trace: &&Trace| {
-                    // An owner that is back makes its own objects anew.
+                    // An owner that is back makes its pods and the like anew.
                     !(is_back && (trace.is_routine() || root.trace.is_uninstall))
                         && holders
                             .iter()

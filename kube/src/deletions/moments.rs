@@ -50,7 +50,7 @@ impl Moments {
         // What else went meanwhile stays in view. A plan takes it if a chosen object needs it.
         let first = moments.objects.values().min().copied().unwrap_or_default();
         let last = chosen.last().map(|trace| trace.began).unwrap_or_default();
-        let deliberate = deletions.iter().filter(|deletion| !deletion.is_routine);
+        let deliberate = deletions.iter().filter(|deletion| !deletion.is_automatic());
         for trace in deliberate.flat_map(Deletion::traces) {
             if (first..last).contains(&trace.began) && moments.of(&trace.place).is_none() {
                 moments.objects.insert(trace.place.clone(), trace.began);
@@ -82,7 +82,7 @@ impl Moments {
         let gone = all.iter().flat_map(Deletion::traces).filter(|trace| trace.is_gone);
         let gone = HashSet::<&Place>::from_iter(gone.map(|trace| &trace.place));
         let mut releases = HashSet::new();
-        for deletion in all.iter().rev().filter(|one| !one.is_routine) {
+        for deletion in all.iter().rev().filter(|one| !one.is_automatic()) {
             let distance = match period {
                 Some(period) if deletion.traces().any(|own| period.overlaps(own.began.served)) => {
                     Distance::Near

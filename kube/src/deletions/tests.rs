@@ -415,7 +415,7 @@ fn endpoints_go_with_their_service_and_a_circle_of_owners_ends() {
         trace("secrets/shop/a", (50, 50), owned_by("b", "a")),
         trace("secrets/shop/b", (50, 50), owned_by("a", "b")),
     ];
-    assert_eq!(summary(&traces), ["11 web +1", "30 data +0", "50 a +1 routine"]);
+    assert_eq!(summary(&traces), ["11 web +1", "30 data +0", "50 a +1"]);
 }
 
 #[test]
@@ -442,13 +442,30 @@ fn a_controlled_object_joins_a_deliberate_series_unless_it_is_replaced_all_day()
         trace("pods/shop/pod", (13, 13), owned_by("r", "4")),
         trace("secrets/shop/last", (14, 14), owned_by("db", "5")),
     ];
-    let expected = [
-        "1 alone +0 routine",
-        "10 first,plain,last +0",
-        "11 elsewhere +0 routine",
-        "13 pod +0 routine",
-    ];
+    let expected = ["1 alone +0", "10 first,plain,last +0", "11 elsewhere +0", "13 pod +0 routine"];
     assert_eq!(summary(&traces), expected);
+}
+
+#[test]
+fn an_owned_object_is_routine_only_once_it_is_back_and_no_period_returns_it_or_a_node() {
+    let key = |value: &str, uid: &str| {
+        let mut metadata = owned_by("broker", uid);
+        metadata["labels"] = json!({"key": value});
+        trace("secrets/shop/ca", (10, 10), metadata)
+    };
+    for (now, fate) in
+        [(None, Fate::Missing), (Some("new"), Fate::Replaced), (Some("old"), Fate::Back)]
+    {
+        let newest = now.map(|value| key(value, "2"));
+        let newest = newest.map(|own| (own.place, own.key, own.version.unwrap()));
+        let traces = vec![key("old", "1"), trace("minions/w2", (11, 11), json!({"uid": "n"}))];
+        let timeline = Timeline::new(traces, 0, 0, newest);
+        let all = group(timeline.traces());
+        assert_eq!((all[0].roots[0].fate(), all[0].is_routine), (fate, fate == Fate::Back));
+        assert!(choice::between(&all, Period::ALWAYS, false, |_| true).is_empty());
+        let named = choice::nearby_by_name(&all, all[0].began(), all[0].began());
+        assert_eq!(named.len(), 2 - usize::from(fate == Fate::Back));
+    }
 }
 
 #[test]

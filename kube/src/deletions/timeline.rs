@@ -198,6 +198,13 @@ fn link(lives: &mut [Trace], history: usize, newest: Option<&Version>) {
         (trace.successor, trace.exists) = (successor, newest.is_some());
         let both = trace.volume().zip(newest.and_then(|version| version.relations.as_ref()));
         trace.lacks_volume = both.is_some_and(|(old, new)| new.volume.as_ref() != Some(old));
+        let own = trace.version.as_mut().and_then(|version| version.relations.as_mut());
+        if let Some((old, new)) = own.zip(newest) {
+            // What cannot be read does not count as back.
+            old.is_replaced = new.relations.as_ref().is_none_or(|new| {
+                old.uid != new.uid && old.essence.zip(new.essence).is_some_and(|(a, b)| a != b)
+            });
+        }
         let created = trace.version.as_ref().map_or(trace.began.revision, |own| own.created);
         successor = Some(Mark::new(trace.began.history, created, None));
     }

@@ -10,8 +10,12 @@ use super::kinds::{
 };
 use super::mark::Mark;
 use crate::Object;
-use crate::layout::{CLAIMS, Place};
+use crate::layout::{CLAIMS, NODES, Place};
+use crate::undelete::present::{digest, essence};
 use crate::undelete::{is_unfinished, volume_of};
+
+/// Stands for the controller of an APIService that the API server makes by itself.
+const API_SERVER: &str = "the API server";
 
 /// What one write of a key says about its deletion.
 #[derive(Debug, Clone, Default)]
@@ -56,6 +60,10 @@ pub struct Relations {
     pub destroyed_with: Option<Place>,
     /// The UID of the claim that a volume is reserved for.
     pub(super) claim_uid: String,
+    /// The digest of what another object must have to count as this one.
+    pub(super) essence: Option<u64>,
+    /// The newest state has its name with another UID and other content.
+    pub(super) is_replaced: bool,
     /// Its labels.
     pub labels: Value,
 }
@@ -91,6 +99,19 @@ pub struct Trace {
     pub unseen: Option<GoneIn>,
 }
 
+/// What the newest state has of a deleted object.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Fate {
+    /// Nothing has its name.
+    Missing,
+    /// The object, or another with its content.
+    Back,
+    /// Another object with other content, or a claim without its volume.
+    Replaced,
+}
+
 /// Where an object has gone unseen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GoneIn {
@@ -98,6 +119,17 @@ pub enum GoneIn {
     Gap,
     /// At a restore of the cluster.
     Restore,
+}
+
+impl Fate {
+    /// Its word in lists.
+    pub fn name(self) -> &'static str {
+        match self {
+            Fate::Missing => "missing",
+            Fate::Back => "back",
+            Fate::Replaced => "replaced",
+        }
+    }
 }
 
 impl Version {
@@ -133,7 +165,7 @@ impl Relations {
         Relations {
             uid: object.uid().to_owned(),
             owners: owners.map(|owner| text(&owner["uid"])).collect(),
-            controller: controller.or_else(|| is_automatic.then(|| "the API server".to_owned())),
+            controller: controller.or_else(|| is_automatic.then(|| API_SERVER.to_owned())),
             release: release_of(object),
             record: is_release_record(object).then(|| object.label("status").to_owned()),
             is_uninstalled: is_uninstalled(object),
@@ -144,6 +176,8 @@ impl Relations {
             volume: volume_of(object),
             destroyed_with: destroyed_with(object),
             claim_uid: object.text("/spec/claimRef/uid").to_owned(),
+            essence: essence(object).as_ref().map(digest),
+            is_replaced: false,
             labels: object.json["metadata"]["labels"].clone(),
         }
     }
@@ -213,11 +247,23 @@ impl Trace {
         self.relations().record.is_some()
     }
 
-    /// Whether the newest state lacks it. Pods and Helm's records, for example, do not count,
-    /// because their successors have other names.
-    pub fn is_still_missing(&self) -> bool {
-        let is_replaced = self.is_routine() && REPLACED.contains(&&*self.place.folder);
-        !(self.exists || is_replaced || self.is_release_record())
+    /// What has become of it.
+    #[doc(hidden)]
+    pub fn fate(&self) -> Fate {
+        match self.exists {
+            false => Fate::Missing,
+            true if self.lacks_volume || self.relations().is_replaced => Fate::Replaced,
+            true => Fate::Back,
+        }
+    }
+
+    /// Whether it is not back, although it is wanted. Pods and Helm's records, for example, have
+    /// successors with other names, and a volume that Kubernetes destroys is part of its claim.
+    pub(super) fn is_open(&self) -> bool {
+        self.fate() != Fate::Back
+            && !self.is_routine()
+            && !self.is_release_record()
+            && self.relations().destroyed_with.is_none()
     }
 
     /// The release that it uninstalls.
@@ -231,8 +277,19 @@ impl Trace {
             || self.is_uninstall && self.relations().release == other.relations().release
     }
 
-    /// Whether its controller, Helm or its lease removes such a key in the normal course of things.
+    /// Whether its controller, Helm or its lease removes such a key in the normal course of things,
+    /// and nothing is lost with it. An operator may keep its only key in a Secret that it owns.
     pub fn is_routine(&self) -> bool {
+        let is_unique = self.relations().controller.as_ref().is_some_and(|kind| {
+            !["Pod", API_SERVER].contains(&kind.as_str())
+                && !REPLACED.contains(&&*self.place.folder)
+        });
+        self.is_automatic() && (!is_unique || self.fate() == Fate::Back)
+    }
+
+    /// Whether a controller, Helm or a lease may have removed it on purpose.
+    #[doc(hidden)]
+    pub fn is_automatic(&self) -> bool {
         let (own, folder) = (self.relations(), &*self.place.folder);
         // No controller makes a claim's files again, and those of a pod's own claim do not last.
         own.controller.as_ref().is_some_and(|kind| folder != CLAIMS || kind == "Pod")
@@ -242,7 +299,7 @@ impl Trace {
             || self.version.as_ref().is_some_and(|version| version.has_lease)
     }
 
-    /// Whether it is routine only because it has a controller, and may have been deleted by hand.
+    /// Whether it is automatic only because it has a controller, and may have been deleted by hand.
     pub fn is_ambiguous(&self) -> bool {
         self.relations().controller.is_some()
             && self.unseen.is_none()
@@ -253,6 +310,6 @@ impl Trace {
 
     /// Whether it is listed by itself, and never as one of several objects.
     pub(super) fn stands_alone(&self) -> bool {
-        self.is_uninstall || is_container(&self.place.folder)
+        self.is_uninstall || is_container(&self.place.folder) || self.place.folder == NODES
     }
 }

@@ -67,6 +67,11 @@ fn annotation(path: &[String]) -> Option<&str> {
     (metadata == "metadata" && annotations == "annotations").then_some(name)
 }
 
+/// Whether an annotation only records what a tool or a controller has done.
+pub(crate) fn is_bookkeeping(annotation: &str) -> bool {
+    annotation == LAST_APPLIED || RECORDS.iter().any(|start| annotation.starts_with(start))
+}
+
 fn is_record(object: &Object, path: &[String]) -> bool {
     let is_address =
         matches!(path, [spec, name] if spec == "spec" && name.starts_with("clusterIP"));
@@ -112,6 +117,11 @@ impl Controllers {
                     && !manager.starts_with("kubectl")
         };
         managers.first().copied().filter(|_| managers.iter().copied().all(is_controller))
+    }
+
+    /// Whether a controller has set a field, and nobody else.
+    pub(crate) fn has_set(self, object: &Object, path: [&str; 2]) -> bool {
+        self.of(object, &path.map(str::to_owned)).is_some()
     }
 
     /// Whether two versions differ in more than the status and what controllers write.

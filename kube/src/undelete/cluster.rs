@@ -55,11 +55,15 @@ pub(super) async fn get_at(
 pub(super) async fn list(
     client: &Client,
     state: &State,
-    folder: &str,
-    namespace: &str,
+    Place { folder, namespace, .. }: &Place,
+    selector: &str,
 ) -> Result<Vec<Object>, ApiError> {
     let Some(resource) = state.resources.in_folder(folder) else { return Ok(Vec::new()) };
-    let mut list = client.call(Method::GET, &collection_of(state, folder, namespace), None).await?;
+    let mut path = collection_of(state, folder, namespace);
+    if !selector.is_empty() {
+        path += &format!("?labelSelector={}", utf8_percent_encode(selector, ESCAPED));
+    }
+    let mut list = client.get(&path).await?.unwrap_or_default();
     let Value::Array(items) = list["items"].take() else { return Ok(Vec::new()) };
     // The items of a built-in list do not say what they are.
     let typed = |mut item: Value| {
@@ -139,22 +143,16 @@ pub async fn first_loss(client: &Client, state: &State, traces: Vec<Trace>) -> O
     None
 }
 
-/// The first of the verbs that the user is known to lack.
-pub(super) async fn missing_verb(
+/// Asks whether the user has a right.
+pub(super) async fn review(
     client: &Client,
     resource: &Resource,
     namespace: &str,
-    verbs: &[&'static str],
-) -> Option<&'static str> {
-    for &verb in verbs {
-        let attributes = json!({"verb": verb, "group": resource.group, "resource": resource.plural, "namespace": namespace});
-        let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview",
-            "spec": {"resourceAttributes": attributes}});
-        let path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
-        let answer = client.call(Method::POST, path, Some(&review)).await;
-        if answer.is_ok_and(|it: Value| it["status"]["allowed"] == false) {
-            return Some(verb);
-        }
-    }
-    None
+    verb: &str,
+) -> Result<Value, ApiError> {
+    let attributes = json!({"verb": verb, "group": resource.group, "resource": resource.plural, "namespace": namespace});
+    let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview",
+        "spec": {"resourceAttributes": attributes}});
+    let path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+    client.call(Method::POST, path, Some(&review)).await
 }

@@ -1,12 +1,14 @@
 //! Leaves out what `--exclude` names, and says what the remaining objects lack without it.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::fmt;
 use std::str::FromStr;
 
-use super::cluster::get_at;
-use super::plan::{Action, Plan, Step};
-use super::volumes::volume_of;
+use super::context::Context;
+use super::live::{Live, Lookup};
+use super::plan::{Action, Plan, Step, doomed};
+use super::planner::Planner;
+use super::storage::volume_of;
 use super::{LostVolumes, stateful, workloads};
 use crate::State;
 use crate::layout::{CLAIMS, Place};
@@ -63,6 +65,11 @@ impl fmt::Display for Exclusion {
 }
 
 impl Exclusion {
+    fn is_used(&self, context: &Context<'_>, steps: &[Step]) -> bool {
+        let matches = self.matcher(context.state);
+        steps.iter().any(|step| matches(&step.place))
+    }
+
     /// A test for the places that it names.
     fn matcher(&self, state: &State) -> impl Fn(&Place) -> bool + use<'_> {
         let resources = state.resources.meant_by(&self.kind);
@@ -86,32 +93,35 @@ impl Plan<'_> {
     /// # Errors
     /// See [`ExclusionError`]. A known type without objects in the plan is none.
     pub fn check_exclusions(&self) -> Result<(), ExclusionError> {
-        for exclusion in &self.options.exclude {
-            if self.state.resources.meant_by(&exclusion.kind).is_empty() {
+        for exclusion in &self.context.options.exclude {
+            if self.context.state.resources.meant_by(&exclusion.kind).is_empty() {
                 return Err(ExclusionError::Type(exclusion.clone()));
             }
-            if exclusion.name.is_some() && !self.uses(exclusion) {
+            if exclusion.name.is_some() && !exclusion.is_used(&self.context, &self.steps) {
                 return Err(ExclusionError::Object(exclusion.clone()));
             }
         }
         Ok(())
     }
+}
 
+impl Planner<'_> {
     /// Whether a whole type is excluded.
     pub(super) fn excludes_type(&self, folder: &str) -> bool {
         let any = Place::new(folder, "", "");
-        self.options.exclude.iter().any(|exclusion| exclusion.matcher(self.state)(&any))
-    }
-
-    fn uses(&self, exclusion: &Exclusion) -> bool {
-        let matches = exclusion.matcher(self.state);
-        self.steps.iter().any(|step| matches(&step.place))
+        self.context
+            .options
+            .exclude
+            .iter()
+            .any(|exclusion| exclusion.matcher(self.context.state)(&any))
     }
 
     /// Skips the excluded steps, with their contents and dependents. A ReplicaSet without its
     /// Deployment would still start pods. A claim is worth having without its owner.
     pub(super) fn exclude(&self, steps: &mut [Step]) {
-        let matchers = Vec::from_iter(self.options.exclude.iter().map(|it| it.matcher(self.state)));
+        let matchers = Vec::from_iter(
+            self.context.options.exclude.iter().map(|it| it.matcher(self.context.state)),
+        );
         let (mut places, mut uids) = (HashSet::new(), HashSet::new());
         loop {
             let before = places.len();
@@ -135,22 +145,25 @@ impl Plan<'_> {
     }
 
     /// Blocks what would start on an empty volume, and notes what else misses an excluded object.
-    pub(super) async fn weigh_exclusions(&mut self) {
-        let unused = self.options.exclude.iter().filter(|exclusion| !self.uses(exclusion));
+    pub(super) fn weigh_exclusions(&mut self, live: &Live) {
+        let unused = self
+            .context
+            .options
+            .exclude
+            .iter()
+            .filter(|exclusion| !exclusion.is_used(&self.context, &self.steps));
         let unused = Vec::from_iter(unused.map(|it| format!("--exclude {it} leaves out nothing")));
         self.warnings.extend(unused);
         let excluded = Vec::from_iter(self.steps.iter().filter(|it| it.is_excluded()).cloned());
-        let doomed = self.doomed();
+        let doomed = doomed(&self.steps);
         let going =
             excluded.iter().filter(|it| it.containers().any(|place| doomed.contains(&place)));
-        let mut absent = HashMap::<_, _>::from_iter(going.map(|step| (step.place.clone(), true)));
+        let going = HashSet::<&Place>::from_iter(going.map(|step| &step.place));
         for at in (0..self.steps.len()).filter(|_| !excluded.is_empty()) {
             for (place, lack) in self.lacks(&self.steps[at], &excluded) {
-                if !absent.contains_key(&place) {
-                    let live = get_at(self.client, self.state, &place).await.ok().flatten();
-                    absent.insert(place.clone(), live.is_none_or(|live| live.is_terminating()));
-                }
-                if absent[&place] {
+                let stays = !going.contains(&place)
+                    && matches!(live.object(&place), Lookup::Found(own) if !own.is_terminating());
+                if !stays {
                     self.add_lack(at, &place, lack);
                 }
             }
@@ -159,7 +172,10 @@ impl Plan<'_> {
 
     /// The excluded objects that matter to a step.
     fn lacks(&self, step: &Step, excluded: &[Step]) -> Vec<(Place, Lack)> {
-        let Some(old) = step.is_missing().then(|| self.old(step).ok()).flatten() else {
+        let Some(old) = (step.is_missing() || step.starts_pods())
+            .then(|| self.context.old(step).ok())
+            .flatten()
+        else {
             return Vec::new();
         };
         let has_pods = workloads::pod_spec(&old).is_some() && old.controller().is_none();
@@ -183,7 +199,7 @@ impl Plan<'_> {
     }
 
     fn add_lack(&mut self, at: usize, place: &Place, lack: Lack) {
-        let may_be_empty = self.options.lost_volumes == Some(LostVolumes::Empty);
+        let may_be_empty = self.context.options.lost_volumes == Some(LostVolumes::Empty);
         let (step, other) = (&mut self.steps[at], title(place));
         match lack {
             Lack::Claim if may_be_empty => {

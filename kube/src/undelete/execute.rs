@@ -8,17 +8,20 @@ use futures::StreamExt;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::cluster::{collection, get, get_at, member};
-use super::overwrite::{Writer, Written};
+use super::cluster::{collection, get, get_at, list, member};
+use super::overwrite::{Unwritten, Writer, Written};
 use super::plan::{Action, Plan, Step};
+use super::present::Present;
 use super::report::{Outcome, Report};
 use super::rules::{self, Stage};
-use super::volumes::{self, Binding};
-use super::{AT_ONCE, MANAGER, OVERWRITER, fields, has_manager, operators};
+use super::storage::{Binding, volumes};
+use super::{AT_ONCE, MANAGER, OVERWRITER, fields, has_manager, nodes, operators};
 use crate::Object;
 use crate::client::{ApiError, Method};
-use crate::layout::{CLAIMS, Place};
+use crate::layout::{CLAIMS, NODES, Place};
 use crate::print::title;
+
+const CHANGED: &str = "it has changed since the plan was made; run the command again";
 
 /// Why an object is not done.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,7 +95,7 @@ struct Missing<'p> {
 impl Plan<'_> {
     /// Carries it out, and reads the result again. `tell` gets a line whenever it begins to wait.
     pub async fn execute(&self, tell: &dyn Fn(&str)) -> Report {
-        let mut objects = self.retain(tell).await;
+        let mut objects = self.retain(tell).await.objects;
         let start = |step: &Step| Progress {
             notes: step.notes.clone(),
             setback: if let Action::Blocked(why) = &step.action {
@@ -104,7 +107,7 @@ impl Plan<'_> {
         };
         let mut progress = Vec::from_iter(self.steps.iter().map(start));
         let (mut deadline, mut pause, mut told) =
-            (Instant::now() + self.options.wait, 50, HashSet::new());
+            (Instant::now() + self.context.options.wait, 50, HashSet::new());
         loop {
             let done =
                 |progress: &[Progress]| progress.iter().filter(|it| it.uid.is_some()).count();
@@ -112,7 +115,7 @@ impl Plan<'_> {
             let waiting = self.pass(&mut progress).await;
             if done(&progress) > before {
                 (deadline, pause) =
-                    (Instant::now() + self.options.wait.max(Duration::from_secs(5)), 50);
+                    (Instant::now() + self.context.options.wait.max(Duration::from_secs(5)), 50);
             }
             let Some(line) = waiting.filter(|_| Instant::now() < deadline) else { break };
             if pause >= 1_000 && told.len() < 20 && told.insert(line.clone()) {
@@ -127,7 +130,7 @@ impl Plan<'_> {
             (step.place.clone(), outcome, progress.notes)
         };
         objects.extend(self.steps.iter().zip(progress).zip(outcomes).map(line));
-        Report { objects, is_verbose: self.options.is_verbose }
+        Report { objects, is_verbose: self.context.options.is_verbose }
     }
 
     /// Tries all that is not done. Returns the first object that may succeed later.
@@ -168,6 +171,10 @@ impl Plan<'_> {
     fn record<'p>(&self, step: &'p Step, progress: &Progress, missing: &mut Missing<'p>) {
         let (Some(setback), place) = (&progress.setback, &step.place) else { return };
         missing.places.insert(place);
+        // It lacks something of its own, and no other workload depends on it.
+        if !step.lacks.is_empty() {
+            return;
+        }
         if step.stage <= Stage::ReplicaSet || step.stage == Stage::OperatorReplicaSet {
             missing.needed.entry(&place.namespace).or_insert(place);
             if !progress.is_held && !self.is_own_webhook(setback.reason()) {
@@ -187,7 +194,7 @@ impl Plan<'_> {
     fn held_back(&self, step: &Step, missing: &Missing<'_>) -> Option<String> {
         let namespace = step.place.namespace.as_str();
         let volume = step.binding.as_ref().filter(|it| **it == Binding::Recreated);
-        let volume = volume.and_then(|_| volumes::volume_of(&self.old(step).ok()?));
+        let volume = volume.and_then(|_| volumes::volume_of(&self.context.old(step).ok()?));
         let has_claims = step.place.folder == "statefulsets" || step.is_adopted;
         let claim = missing.claims.get(namespace).filter(|_| has_claims);
         let mut needs = step.containers().chain(volume).chain(step.needs.iter().cloned());
@@ -200,8 +207,9 @@ impl Plan<'_> {
         let needed = if step.serves_webhook { &missing.needed_by_servers } else { &missing.needed };
         let custom = missing.custom.filter(|_| step.stage.is_of_operators());
         let place = needed.get(namespace).copied().or(custom);
-        let place = place
-            .filter(|_| starts_something && !self.options.keep_going && step.action.writes())?;
+        let place = place.filter(|_| {
+            starts_something && !self.context.options.keep_going && step.action.writes()
+        })?;
         Some(format!(
             "it is held back while {} is missing; --keep-going creates it anyway",
             title(place)
@@ -210,22 +218,22 @@ impl Plan<'_> {
 
     async fn attempt(&self, step: &Step, progress: &mut Progress) -> Result<(), Setback> {
         let live = get(self.client, &step.path()).await?;
-        let old = match (self.old(step), &live) {
+        let old = match (self.context.old(step), &live) {
             (Err(_), Some(live)) => {
                 progress.uid = Some(live.uid().to_owned());
                 return Ok(());
             }
             (old, _) => old?,
         };
-        let action = self.decide(step, &old, live.as_ref());
+        let present =
+            live.as_ref().map(|live| Present::of(&self.context, &step.place, Some(&old), live));
+        let action = self.context.decide(step, present.as_ref());
+        let needs_content =
+            present.is_some_and(|present| self.context.needs_content(step, &present));
         let is_agreed = step.action.writes() || !action.writes();
         let live = match (action, live) {
             // The operator has seen no such plan.
-            _ if !is_agreed => {
-                return Err("it has changed since the plan was made; run the command again"
-                    .to_owned()
-                    .into());
-            }
+            _ if !is_agreed => return Err(CHANGED.to_owned().into()),
             (Action::CreateAfter(reason), _) => {
                 return Err(Setback::Passing(step.with_advice(&reason)));
             }
@@ -234,9 +242,8 @@ impl Plan<'_> {
                 progress.notes.retain(|_| !step.action.writes());
                 return Ok(());
             }
-            (Action::Overwrite, Some(live)) => self.overwrite(step, &old, &live, progress).await?,
-            (_, Some(live)) if self.needs_content(step, &old, &live) => {
-                self.overwrite(step, &old, &live, progress).await?
+            (action, Some(live)) if action == Action::Overwrite || needs_content => {
+                self.overwrite(step, (&old, &live), needs_content, progress).await?
             }
             (_, Some(live)) => live,
             (_, None) => self.create(step, &old, &mut progress.notes).await?,
@@ -250,15 +257,33 @@ impl Plan<'_> {
         Ok(())
     }
 
+    /// Content that `--overwrite` replaces must be in the backup, unless the plan has warned of it.
     async fn overwrite(
         &self,
         step: &Step,
-        old: &Object,
-        live: &Object,
+        (old, live): (&Object, &Object),
+        is_asked_for: bool,
         progress: &mut Progress,
-    ) -> Result<Object, ApiError> {
+    ) -> Result<Object, Setback> {
+        let has_warned = step.live.as_ref().is_some_and(|seen| {
+            !seen.is_saved && !seen.differences.is_empty() && !step.is_missing()
+        });
+        let is_free = !is_asked_for
+            || has_warned
+            || progress.is_ours
+            || self.context.newest.is_none()
+            || self.context.is_new_account(step);
+        let wanted = |now: &Object| {
+            let is_agreed = is_free || self.context.is_saved(&step.place, now);
+            (is_agreed && now.uid() == live.uid()).then(|| old.clone())
+        };
         let manager = if has_manager(live, MANAGER) { MANAGER } else { OVERWRITER };
-        let (result, written) = self.writer(manager).overwrite(&step.path(), old, live).await?;
+        let (result, written) = match self.writer(manager).overwrite(&step.path(), wanted).await {
+            Ok(done) => done,
+            Err(Unwritten::Api(error)) => return Err(error.into()),
+            Err(Unwritten::Deleted) => return Err(Setback::Passing("it is being deleted".into())),
+            Err(Unwritten::Changed) => return Err(CHANGED.to_owned().into()),
+        };
         progress.written = Some(written);
         Ok(result)
     }
@@ -267,7 +292,8 @@ impl Plan<'_> {
         Writer {
             client: self.client,
             manager,
-            drops_unknown_fields: self.options.drop_unknown_fields,
+            drops_unknown_fields: self.context.options.drop_unknown_fields,
+            is_dry_run: false,
         }
     }
 
@@ -297,6 +323,14 @@ impl Plan<'_> {
             self.create_content(content, &mut new).await?;
         }
         let mut changes = Vec::new();
+        if step.place.folder == NODES && !step.loses_network {
+            // A node may have joined since the plan was made.
+            let others = list(self.client, self.context.state, &step.place, "").await?;
+            changes.extend(nodes::conflict(old, Ok(others.iter())));
+        }
+        if step.loses_network || !changes.is_empty() {
+            nodes::detach(&mut new);
+        }
         loop {
             let error = match self.write(Method::POST, &step.collection(), &new).await {
                 Ok(created) => {
@@ -382,7 +416,7 @@ impl Plan<'_> {
             }
             "PersistentVolumeClaim" => {
                 let Some(place) = volumes::volume_of(live) else { return Ok(()) };
-                let volume = get_at(self.client, self.state, &place).await?;
+                let volume = get_at(self.client, self.context.state, &place).await?;
                 self.rebind(volume.as_ref(), Some(live), old.uid()).await?;
             }
             "PersistentVolume" if !live.text("/spec/claimRef/name").is_empty() => {
@@ -390,7 +424,7 @@ impl Plan<'_> {
                 let place = Place::new(CLAIMS, part("namespace"), part("name"));
                 self.rebind(
                     Some(live),
-                    get_at(self.client, self.state, &place).await?.as_ref(),
+                    get_at(self.client, self.context.state, &place).await?.as_ref(),
                     "",
                 )
                 .await?;
@@ -438,20 +472,22 @@ impl Plan<'_> {
         step: &Step,
         uids: &BTreeMap<String, Option<String>>,
     ) -> Result<Vec<String>, Setback> {
-        let (old, mut notes, mut found) = (self.old(step)?, Vec::new(), Vec::new());
+        let (old, mut notes, mut found) = (self.context.old(step)?, Vec::new(), Vec::new());
         for reference in old.owners() {
             let text = |name: &str| reference[name].as_str().unwrap_or_default();
             let owner = format!("its owner {} {}", text("kind"), text("name"));
             let wanted = uids.get(text("uid")).cloned().unwrap_or(Some(text("uid").to_owned()));
             let Some(wanted) = wanted else {
-                if self.options.keep_going {
+                if self.context.options.keep_going {
                     notes.push(format!("{owner} is not back"));
                     continue;
                 }
                 return Err(format!("it exists, but {owner} is not back").into());
             };
             let mut live = None;
-            if let Some(resource) = self.state.resources.of_kind(text("apiVersion"), text("kind")) {
+            if let Some(resource) =
+                self.context.state.resources.of_kind(text("apiVersion"), text("kind"))
+            {
                 let namespace = if resource.is_namespaced { old.namespace() } else { "" };
                 live = get(
                     self.client,

@@ -9,10 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::cluster::get_at;
-use super::plan::{Action, Plan, Step};
+use super::live::{Live, Lookup};
+use super::plan::{Action, Step};
+use super::planner::Planner;
 use super::rules::Stage;
-use super::{MANAGER, fields, snapshots, workloads};
+use super::storage::snapshots;
+use super::{MANAGER, fields, workloads};
 use crate::layout::{ACCOUNTS, DEFINITIONS, Place};
 use crate::print::{plain, title, type_name};
 use crate::resources::Resource;
@@ -112,7 +114,7 @@ struct Exposed {
     writers: BTreeSet<String>,
 }
 
-impl Plan<'_> {
+impl Planner<'_> {
     /// A pod that is meant to run once is created only if it was named.
     pub(super) fn skip_single_runs(&mut self) {
         for at in 0..self.steps.len() {
@@ -120,7 +122,7 @@ impl Plan<'_> {
                 |pod: &Object| ["Never", "OnFailure"].contains(&pod.text("/spec/restartPolicy"));
             let Some(pod) = self.missing(at, "pods").filter(runs_once) else { continue };
             let step = &mut self.steps[at];
-            if self.options.has_names && step.is_root {
+            if self.context.is_named(step) {
                 step.notes.push("it runs again from its start".to_owned());
                 continue;
             }
@@ -129,7 +131,7 @@ impl Plan<'_> {
                 "to run it, undelete pod/{} -n {} --revision {}",
                 pod.name(),
                 pod.namespace(),
-                self.state.revision
+                self.context.state.revision
             )];
         }
     }
@@ -138,7 +140,7 @@ impl Plan<'_> {
     fn has_status_subresource(&self, step: &Step) -> bool {
         let place = step.containers().find(|place| place.folder == DEFINITIONS);
         let version = step.api_version.rsplit('/').next().unwrap_or_default();
-        place.and_then(|place| self.state.object(&place)).is_none_or(|definition| {
+        place.and_then(|place| self.context.state.object(&place)).is_none_or(|definition| {
             let mut versions = definition.list("/spec/versions").iter();
             !versions.any(|it| it["name"] == version && it["subresources"]["status"].is_null())
         })
@@ -149,7 +151,7 @@ impl Plan<'_> {
         for step in self.steps.iter().filter(|it| it.stage == Stage::Custom && it.is_new()) {
             let has_content =
                 |old: &Object| has_status(old) && !fields::is_empty(&old.json["status"]);
-            let Some(old) = self.old(step).ok().filter(has_content) else { continue };
+            let Some(old) = self.context.old(step).ok().filter(has_content) else { continue };
             let kind = (&step.place.folder, &step.api_version);
             if !*is_separate.entry(kind).or_insert_with(|| self.has_status_subresource(step)) {
                 continue;
@@ -166,11 +168,11 @@ impl Plan<'_> {
     }
 
     /// Starts the operators of the plan last, and warns of the others.
-    pub(super) async fn order_operators(&mut self) {
+    pub(super) fn order_operators(&mut self, live: &Live) {
         let exposed = self.exposed();
-        let holders = if exposed.is_empty() { Vec::new() } else { holders(self.state) };
+        let holders = if exposed.is_empty() { Vec::new() } else { holders(self.context.state) };
         for (folder, exposed) in exposed {
-            let resource = self.state.resource(&folder);
+            let resource = self.context.state.resource(&folder);
             let applies = |it: &&Holder| {
                 it.namespace.is_empty() || exposed.namespaces.contains(&it.namespace)
             };
@@ -183,7 +185,7 @@ impl Plan<'_> {
             let likeliest = grants.iter().filter(|(grant, _)| Some(*grant) == best);
             let mut running = Vec::new();
             for place in BTreeSet::from_iter(likeliest.flat_map(|(_, holder)| &holder.workloads)) {
-                if !self.postpone(place) && self.may_run(place).await {
+                if !self.postpone(place) && self.may_run(place, live) {
                     running.push(title(place));
                 }
             }
@@ -211,14 +213,15 @@ impl Plan<'_> {
         true
     }
 
-    async fn may_run(&self, place: &Place) -> bool {
-        let has_pods = |live: Object| {
-            live.json["spec"]["replicas"] != 0 || live.json["status"]["replicas"].as_i64() > Some(0)
-        };
+    fn may_run(&self, place: &Place, live: &Live) -> bool {
         self.steps.iter().any(|step| step.place == *place && step.is_missing())
-            || get_at(self.client, self.state, place)
-                .await
-                .map_or(true, |it| it.is_some_and(has_pods))
+            || match live.object(place) {
+                Lookup::Found(own) => {
+                    own.json["spec"]["replicas"] != 0 || own.number("/status/replicas") > 0
+                }
+                Lookup::Absent => false,
+                Lookup::Unreadable(_) => true,
+            }
     }
 }
 

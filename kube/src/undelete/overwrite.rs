@@ -5,14 +5,17 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::fields::{self, Field, content, differing, is_empty};
-use super::rules::{is_token, portable, remove};
-use super::{MANAGER, OVERWRITER, snapshots};
+use super::rules::{PLACEHOLDER, is_token, portable, remove};
+use super::storage::snapshots;
+use super::{MANAGER, OVERWRITER, cluster, nodes};
 use crate::Object;
 use crate::client::{ApiError, Client, Method};
 
+/// How often a write may collide with one of the status.
+pub(crate) const MAX_ATTEMPTS: usize = 10;
 /// How the fields begin in which controllers count an object's versions.
 const COUNTERS: [&str; 2] = [
     "metadata.annotations.deployment.kubernetes.io/",
@@ -34,6 +37,8 @@ pub(crate) enum Untouched {
     Exempt(&'static str),
     /// It was asked for, and needs the operator's hand.
     Refused(&'static str),
+    /// The API server does not let it change, so only a new object can have the content.
+    Fixed(&'static str),
 }
 
 /// Who writes, and how.
@@ -44,6 +49,17 @@ pub(crate) struct Writer<'a> {
     pub(crate) manager: &'a str,
     /// Otherwise a field that the cluster does not know fails the request.
     pub(crate) drops_unknown_fields: bool,
+    /// The API server stores nothing.
+    pub(crate) is_dry_run: bool,
+}
+
+/// Why an overwrite has written nothing.
+pub(crate) enum Unwritten {
+    Api(ApiError),
+    /// The object is gone or going.
+    Deleted,
+    /// It is not as the plan has seen it.
+    Changed,
 }
 
 /// The values that an overwrite has changed. It has no `Debug`, since they may be a Secret's.
@@ -63,26 +79,54 @@ impl Writer<'_> {
         body: &Value,
     ) -> Result<Object, ApiError> {
         let validation = if self.drops_unknown_fields { "Ignore" } else { "Strict" };
-        let path = format!("{path}?fieldManager={}&fieldValidation={validation}", self.manager);
+        let dry_run = if self.is_dry_run { "&dryRun=All" } else { "" };
+        let path =
+            format!("{path}?fieldManager={}&fieldValidation={validation}{dry_run}", self.manager);
         Ok(self.client.call(method, &path, Some(body)).await?.into())
     }
 
-    /// Replaces the content of `live` with that of `old`, and returns the result. It fails with
-    /// the code 409 if the object has changed since `live` was read.
+    /// Replaces the content of an object, and returns the result. `wanted` gets the present object,
+    /// and gives the content, or `None` if the plan does not hold for that object.
     pub(crate) async fn overwrite(
         &self,
         path: &str,
-        old: &Object,
-        live: &Object,
-    ) -> Result<(Object, Written), ApiError> {
-        let sent = Object::from(for_replacement(old, live));
-        let result = self.send(Method::PUT, path, &sent.json).await?;
-        let mut written = Written::new(self.manager, live, &sent, &result);
-        written
-            .refused
-            .retain(|field| !self.drops_unknown_fields || !field.of(&live.json).is_null());
-        Ok((result, written))
+        wanted: impl Fn(&Object) -> Option<Object>,
+    ) -> Result<(Object, Written), Unwritten> {
+        for _ in 0..MAX_ATTEMPTS {
+            let live = cluster::get(self.client, path).await.map_err(Unwritten::Api)?;
+            let live = live.filter(|live| !live.is_terminating()).ok_or(Unwritten::Deleted)?;
+            let sent = for_replacement(&wanted(&live).ok_or(Unwritten::Changed)?, &live).into();
+            let Object { json, .. } = &sent;
+            let result = match self.send(Method::PUT, path, json).await {
+                Err(error) if error.code == 409 => continue,
+                answer => answer.map_err(Unwritten::Api)?,
+            };
+            let mut written = Written::new(self.manager, &live, &sent, &result);
+            written
+                .refused
+                .retain(|field| !self.drops_unknown_fields || !field.of(&live.json).is_null());
+            return Ok((result, written));
+        }
+        Err(Unwritten::Changed)
     }
+}
+
+/// Gives the fields of an object to these managers. With a `version`, only if it still has that.
+pub(crate) async fn set_managers(
+    client: &Client,
+    path: &str,
+    managers: Vec<Value>,
+    version: Option<&str>,
+) -> Result<(), ApiError> {
+    // An empty list would change nothing; one empty entry clears it.
+    let managers = if managers.is_empty() { json!([{}]) } else { managers.into() };
+    let mut metadata = json!({"managedFields": managers, "annotations": {PLACEHOLDER: null}});
+    if let Some(version) = version {
+        metadata["resourceVersion"] = version.into();
+    }
+    // Under another manager, since an empty map of annotations would count as its field.
+    let (path, patch) = (format!("{path}?fieldManager=holdfast"), json!({"metadata": metadata}));
+    client.call(Method::PATCH, &path, Some(&patch)).await.map(drop)
 }
 
 impl Written {
@@ -172,20 +216,20 @@ pub(crate) fn reason_not_to_overwrite(old: &Object, live: &Object) -> Option<Unt
         }
         "Pod" | "Job" => Some(Untouched::Exempt("pods and Jobs cannot be changed")),
         "ConfigMap" | "Secret" if live.json["immutable"] == true => {
-            Some(Untouched::Refused("it is immutable; delete it, and run the command again"))
+            Some(Untouched::Fixed("it is immutable"))
         }
         "Secret" if is_token(old) => {
             Some(Untouched::Exempt("its token belongs to the present account"))
         }
-        "Service" if is_headless(old) != is_headless(live) => Some(Untouched::Refused(
-            "a Service cannot become headless, or stop being so; delete it, and run the command again",
-        )),
+        "Service" if is_headless(old) != is_headless(live) => {
+            Some(Untouched::Fixed("a Service cannot become headless, or stop being so"))
+        }
         _ => None,
     }
 }
 
 /// What is sent to replace the content of `live`. It keeps its identity, owners and addresses.
-pub(crate) fn for_replacement(old: &Object, live: &Object) -> Value {
+fn for_replacement(old: &Object, live: &Object) -> Value {
     let mut new = portable(old);
     for name in ["uid", "resourceVersion", "ownerReferences", "finalizers"] {
         new["metadata"][name] = live.json["metadata"][name].clone();
@@ -196,13 +240,15 @@ pub(crate) fn for_replacement(old: &Object, live: &Object) -> Value {
     if old.built_in_kind() == "Service" {
         remove(&mut new, "/spec", &["clusterIP", "clusterIPs"]);
     }
+    for name in nodes::NETWORK_FIELDS.into_iter().filter(|_| old.built_in_kind() == "Node") {
+        new["spec"][name] = live.json["spec"][name].clone();
+    }
     new
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     fn deployment(image: &str, revision: &str, manager: &str) -> Object {
         let container = json!({"k:{\"name\":\"c\"}": {"f:image": {}}});

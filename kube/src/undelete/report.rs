@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde_json::{Value, json};
 
-use super::plan::{Action, ORPHANED, Plan, Step};
+use super::plan::{Action, ORPHANED, Plan, Step, doomed};
 use crate::layout::Place;
 use crate::print::{plain, title, type_name};
 
@@ -134,7 +134,7 @@ fn as_json(lines: &[Line<'_>]) -> Value {
 impl Plan<'_> {
     /// A summary does not repeat for each object that it waits for its namespace or owner.
     fn lines(&self, is_summary: bool) -> Vec<Line<'_>> {
-        let doomed = self.doomed();
+        let doomed = doomed(&self.steps);
         let follows = |step: &Step, reason: &str| {
             step.advice.is_none()
                 && (reason == ORPHANED || step.containers().any(|place| doomed.contains(&place)))
@@ -151,8 +151,8 @@ impl Plan<'_> {
             Action::Skip(reason) => ("skip", Some((*reason).to_owned())),
             Action::Blocked(reason) => ("BLOCKED", Some(reason.clone())),
         };
-        let words = |step: &Step| match &step.unready {
-            Some(reason) if !step.action.writes() => ("NOT READY", Some(reason.clone())),
+        let words = |step: &Step| match step.unready() {
+            Some(reason) => ("NOT READY", Some(reason.clone())),
             _ => words(step),
         };
         let risks =
@@ -169,7 +169,7 @@ impl Plan<'_> {
 
     /// Whether the objects that are back already work as they did.
     pub fn is_ready(&self) -> bool {
-        self.steps.iter().all(|step| step.unready.is_none() || step.action.writes())
+        self.steps.iter().all(|step| step.unready().is_none())
     }
 
     /// Whether some object cannot be created.
@@ -185,11 +185,13 @@ impl Plan<'_> {
 
 impl fmt::Display for Plan<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write(f, &self.lines(!self.options.is_verbose), self.options.is_verbose)?;
-        if !self.options.is_verbose && self.steps.len() > 1 {
+        write(f, &self.lines(!self.context.options.is_verbose), self.context.options.is_verbose)?;
+        if !self.context.options.is_verbose && self.steps.len() > 1 {
             f.write_str(" -v lists every object.")?;
         }
-        if self.is_blocked() && !self.options.keep_going {
+        let holds_back =
+            |step: &Step| matches!(step.action, Action::Blocked(_)) && step.lacks.is_empty();
+        if self.steps.iter().any(holds_back) && !self.context.options.keep_going {
             write!(
                 f,
                 "\nWorkloads are held back while something else in their namespace is blocked."
@@ -247,7 +249,7 @@ impl fmt::Display for Report {
         f.write_str(match (has_failed, self.is_whole()) {
             (true, _) => "\nNot everything is back. Remove the cause and run the same command again: it goes on from here.",
             (false, false) if has_changed => "\nNot everything has its old content. Stop what changes it, and run the command again with --overwrite.",
-            (false, false) => "\nEverything exists again, but not all of it is ready. `kubectl describe` says why.",
+            (false, false) => "\nEverything exists again, but not all of it is ready. The lines above, or `kubectl describe`, say why.",
             (false, true) => "",
         })
     }

@@ -4,7 +4,8 @@
 use serde_json::{Value, json};
 
 use super::fields::is_empty;
-use super::{Options, operators, snapshots};
+use super::storage::snapshots;
+use super::{Options, operators};
 use crate::deletions::{is_finished_pod, is_scaled_down_pod};
 use crate::layout::{Place, SERVICES};
 use crate::{Object, State};

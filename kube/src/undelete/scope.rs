@@ -21,6 +21,12 @@ pub(super) struct Scope {
     pub(super) unreadable: Vec<Place>,
 }
 
+/// The roots alone.
+pub(super) fn only(roots: &[Place]) -> Scope {
+    let places = BTreeSet::from_iter(roots.iter().cloned());
+    Scope { meant: places.clone(), places, claims: BTreeSet::new(), unreadable: Vec::new() }
+}
+
 pub(super) fn scope(state: &State, roots: &[Place]) -> Scope {
     let (mut dependents, mut released) = (HashMap::<_, Vec<_>>::new(), HashMap::<_, Vec<_>>::new());
     let mut unreadable = Vec::new();

@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::StreamExt;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::cluster::get;
 use super::execute::{Progress, Setback, repeated};
-use super::overwrite::replaced_values;
+use super::overwrite::{replaced_values, set_managers};
 use super::plan::{Action, Plan, Step};
+use super::present::Present;
 use super::report::Outcome;
-use super::rules::{self, PLACEHOLDER};
-use super::{AT_ONCE, MANAGER, OVERWRITER, versions};
+use super::storage::volume_of;
+use super::{AT_ONCE, MANAGER, OVERWRITER, fields, rules, versions};
 use crate::Object;
-use crate::client::Method;
 use crate::print::title;
 
 /// The time that controllers get to object.
@@ -33,7 +33,7 @@ impl Plan<'_> {
             tell("Reading everything again after a pause.");
             let mut unready = Vec::from_iter(0..self.steps.len());
             let mut has_told = false;
-            while !unready.is_empty() && began.elapsed() < self.options.wait {
+            while !unready.is_empty() && began.elapsed() < self.context.options.wait {
                 sleep(Duration::from_secs(1)).await;
                 let outcomes = self.check_all(&unready, progress).await;
                 let pairs = unready.into_iter().zip(outcomes);
@@ -48,13 +48,14 @@ impl Plan<'_> {
                     has_told = true;
                 }
             }
-            sleep_until(began + PAUSE.min(self.options.wait.max(Duration::from_secs(2)))).await;
+            sleep_until(began + PAUSE.min(self.context.options.wait.max(Duration::from_secs(2))))
+                .await;
         }
         let mut outcomes = self.check_all(&Vec::from_iter(0..self.steps.len()), progress).await;
         let uids = self.new_uids(progress);
         for of_roots in [false, true] {
             if of_roots
-                && !self.options.keep_going
+                && !self.context.options.keep_going
                 && outcomes.iter().any(|it| matches!(it, Outcome::Failed(_)))
             {
                 break;
@@ -62,7 +63,7 @@ impl Plan<'_> {
             let all = self.steps.iter().zip(&mut outcomes).zip(&*progress);
             let ours = all.filter_map(|(it, progress)| progress.is_ours.then_some(it));
             let due = ours.filter(|(step, outcome)| {
-                step.is_root == of_roots
+                step.is_root() == of_roots
                     && matches!(
                         outcome,
                         Outcome::Restored(_) | Outcome::NotReady(_) | Outcome::Changed(_)
@@ -107,17 +108,27 @@ impl Plan<'_> {
             None if step.is_adopted => Outcome::Skipped("its controller has replaced it"),
             None if progress.is_ours => Outcome::Failed("it was deleted again".to_owned()),
             None => Outcome::Failed("it was deleted meanwhile; run the command again".to_owned()),
-            Some(live) if !progress.is_ours => {
-                let shortfall = match self.old(step) {
-                    Ok(old) => self.shortfall(&old, &live).await,
-                    Err(_) => None,
-                };
-                shortfall
-                    .or_else(|| step.earlier_volume.clone())
-                    .map_or_else(|| Outcome::Kept(progress.differences.clone()), Outcome::NotReady)
-            }
-            Some(live) => self.judge(step, progress, &self.old(step)?, &live),
+            Some(live) if !progress.is_ours => self
+                .shortfall(step, &live)
+                .map_or_else(|| Outcome::Kept(progress.differences.clone()), Outcome::NotReady),
+            Some(live) => self.judge(step, progress, &self.context.old(step)?, &live),
         })
+    }
+
+    /// Why an object that is kept does not stand for the old one. Someone may have created it after
+    /// the plan was made.
+    fn shortfall(&self, step: &Step, live: &Object) -> Option<String> {
+        let old = self.context.old(step).ok();
+        let present = Present::of(&self.context, &step.place, old.as_ref(), live);
+        if step.kept().is_some() {
+            return step.shortfall.clone().or(present.unready);
+        }
+        let volume =
+            old.as_ref().and_then(volume_of).filter(|_| !self.context.accepts_empty_volumes());
+        let other_claim = volume.filter(|volume| present.volume.as_ref() != Some(volume));
+        let other_claim =
+            other_claim.map(|volume| format!("it is another PVC, without {}", title(&volume)));
+        other_claim.or_else(|| self.context.replacement(step, &present)).or(present.unready)
     }
 
     /// What became of an object that this run or an earlier one has written.
@@ -129,9 +140,10 @@ impl Plan<'_> {
         if let Some(change) = change {
             return Outcome::Changed(change);
         }
-        rules::unready(old, live)
-            .or_else(|| versions::unfinished_rollout(old, live))
-            .map_or_else(|| Outcome::Restored(self.differences(step, old, live)), Outcome::NotReady)
+        rules::unready(old, live).or_else(|| versions::unfinished_rollout(old, live)).map_or_else(
+            || Outcome::Restored(fields::differences(&self.context.served(&step.place, old), live)),
+            Outcome::NotReady,
+        )
     }
 
     /// Gives the fields back to their old managers. Otherwise their next server-side apply would
@@ -142,7 +154,7 @@ impl Plan<'_> {
         uids: &BTreeMap<String, Option<String>>,
         is_changed: bool,
     ) -> Result<(), Setback> {
-        let old = self.old(step)?;
+        let old = self.context.old(step)?;
         let live = if is_changed { get(self.client, &step.path()).await? } else { None };
         let mut managers = live.as_ref().unwrap_or(&old).list("/metadata/managedFields").to_vec();
         managers.retain(|it| it["manager"] != MANAGER && it["manager"] != OVERWRITER);
@@ -152,17 +164,8 @@ impl Plan<'_> {
                 text = text.replace(uid, new);
             }
         }
-        // An empty list would change nothing; one empty entry clears it.
-        let managers = serde_json::from_str::<Value>(&text)
-            .ok()
-            .filter(|_| text != "[]")
-            .unwrap_or(json!([{}]));
-        let patch =
-            json!({"metadata": {"managedFields": managers, "annotations": {PLACEHOLDER: null}}});
-
-        // Under another manager, since an empty map of annotations would count as its field.
-        let path = step.path() + "?fieldManager=holdfast";
-        match self.client.call(Method::PATCH, &path, Some(&patch)).await {
+        let managers = serde_json::from_str(&text).unwrap_or_default();
+        match set_managers(self.client, &step.path(), managers, None).await {
             Err(error) if error.code != 404 || !step.is_adopted => Err(error.into()),
             _ => Ok(()),
         }

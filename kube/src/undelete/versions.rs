@@ -9,11 +9,13 @@ use std::collections::HashMap;
 use serde_json::json;
 
 use super::execute::Setback;
+use super::live::Live;
 use super::plan::{Action, Plan, Step};
+use super::planner::Planner;
 use super::rules::{MADE, Stage};
 use super::stateful::{ordinal, ordinals};
 use crate::Object;
-use crate::client::{ApiError, Method};
+use crate::client::Method;
 use crate::layout::Place;
 
 const REVISION: &str = "controller-revision-hash";
@@ -62,9 +64,9 @@ fn first_unknown(set: &Object, pods: &[(usize, Object)]) -> Option<String> {
     names.find(|name| pods.iter().all(|(_, pod)| pod.name() != name))
 }
 
-impl Plan<'_> {
+impl Planner<'_> {
     /// Adds the pods that must be there before their controller. Returns whether there are any.
-    pub(super) async fn keep_versions(&mut self) -> Result<bool, ApiError> {
+    pub(super) fn keep_versions(&mut self, live: &Live) -> bool {
         let mut dependents = HashMap::<_, Vec<_>>::new();
         for (at, step) in self.steps.iter().enumerate() {
             if step.place.folder == "pods"
@@ -79,57 +81,61 @@ impl Plan<'_> {
         for at in 0..self.steps.len() {
             let step = &self.steps[at];
             let is_set = ["statefulsets", "daemonsets"].contains(&&*step.place.folder);
-            let Some(set) = (is_set && step.is_new()).then(|| self.old(step).ok()).flatten() else {
+            let Some(set) =
+                (is_set && step.is_new()).then(|| self.context.old(step).ok()).flatten()
+            else {
                 continue;
             };
             let pods = dependents.remove(set.uid()).unwrap_or_default().into_iter();
-            let pods = pods.filter_map(|at| Some((at, self.old(&self.steps[at]).ok()?)));
+            let pods = pods.filter_map(|at| Some((at, self.context.old(&self.steps[at]).ok()?)));
             let is_wanted = |pod: &Object| {
                 set.kind() == "DaemonSet"
                     || ordinal(&set, pod.name()).is_some_and(|it| ordinals(&set).contains(&it))
             };
             let pods = Vec::from_iter(pods.filter(|(_, pod)| is_wanted(pod)));
-            has_added |= self.keep_versions_of(at, &set, &pods).await?;
+            has_added |= self.keep_versions_of(at, &set, &pods, live);
         }
-        Ok(has_added)
+        has_added
     }
 
-    async fn keep_versions_of(
+    fn keep_versions_of(
         &mut self,
         at: usize,
         set: &Object,
         pods: &[(usize, Object)],
-    ) -> Result<bool, ApiError> {
+        live: &Live,
+    ) -> bool {
         let is_older = |(_, pod): &(usize, Object)| match set.kind() {
             "StatefulSet" => pod.label(REVISION) != set.text("/status/updateRevision"),
             _ => outdated(set) > 0,
         };
         let unknown = first_unknown(set, pods).filter(|_| self.steps[at].is_missing());
         if unknown.is_none() && !pods.iter().any(|pod| is_older(pod) || !is_observed(set)) {
-            return Ok(false);
+            return false;
         }
         let is_excluded = |pod: &(usize, Object)| self.steps[pod.0].is_excluded();
         if pods.iter().any(is_excluded) || self.excludes_type("pods") {
             let note = "its pods are excluded, so all of them start with its NEWEST version";
             self.steps[at].notes.push(note.to_owned());
-            return Ok(false);
+            return false;
         }
         if let Some(pod) = unknown {
             self.steps[at].action = Action::Blocked(format!(
                 "its partition held pod {pod} at an older version, but that pod did not exist at \
                  this moment; choose another moment, or give --exclude pods to update all pods"
             ));
-            return Ok(false);
+            return false;
         }
         for (position, pod) in pods {
-            let action = match pod.unknown.first().filter(|_| !self.options.drop_unknown_fields) {
-                Some(field) => Action::Blocked(field.to_string()),
-                None => Action::Create,
-            };
+            let action =
+                match pod.unknown.first().filter(|_| !self.context.options.drop_unknown_fields) {
+                    Some(field) => Action::Blocked(field.to_string()),
+                    None => Action::Create,
+                };
             let mut step = self.steps[*position].clone();
             step.is_adopted = true;
             (step.action, step.stage) = (action, Stage::ReplicaSet);
-            let step = self.look(step).await?;
+            let step = self.look(step, live);
             self.steps[at].needs.push(step.place.clone());
             // A controller that is back has replaced the pods that are missing.
             if self.steps[at].is_missing() || !step.is_missing() {
@@ -139,9 +145,11 @@ impl Plan<'_> {
         let note =
             "some pods ran an older version than its template, so its pods return as they were";
         self.steps[at].notes.push(note.to_owned());
-        Ok(true)
+        true
     }
+}
 
+impl Plan<'_> {
     /// A StatefulSet replaces a pod behind its partition from `status.currentRevision`. The
     /// controller may overwrite our write with what it had computed before. So we also clear
     /// `observedGeneration`, and wait until the controller has set that and kept the revision.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_kube::State;
 use holdfast_kube::client::Client;
 use holdfast_kube::deletions::{Holders, Period, group, is_short_lived};
 use holdfast_kube::layout::Place;
@@ -12,8 +13,42 @@ use super::choice::Choice;
 use super::search::{Search, SearchError, When, owned};
 use super::state::Draft;
 use crate::read::past::Window;
+use crate::read::select::Selected;
 
 impl Search<'_> {
+    /// A name means its last deletion, also if an object of that name was created since. But if the
+    /// cluster has lost something of that later object, the backup lacks the last deletion, or it
+    /// took only a part. The newest state then stays the choice.
+    ///
+    /// Also gives the newest state, if it was read or an overwrite needs it.
+    #[doc(hidden)]
+    pub async fn settle(
+        &self,
+        choice: Choice,
+        client: &Client,
+        options: Options,
+    ) -> Result<(Choice, Option<State>), SearchError> {
+        let needs_newest = options.overwrite;
+        if !choice.undone.is_empty() {
+            let later = Plan::make(&choice.state, &choice.roots, client, options).await?;
+            let has_lost = later.is_blocked()
+                || later.steps.iter().any(|step| step.action.writes())
+                || self.loss(&choice, &later, client).await?.is_some();
+            if !has_lost {
+                let mut earlier = self.before(choice.undone, None, None).await?;
+                earlier.is_of_earlier_life = true;
+                return Ok((earlier, Some(choice.state)));
+            }
+        }
+        Ok((choice, if needs_newest { Some(self.newest_state().await?.0) } else { None }))
+    }
+
+    async fn newest_state(&self) -> Result<(State, Selected), SearchError> {
+        let (chain, newest) = (self.past.chain, self.past.points.newest().await?);
+        let draft = Draft::read(chain, &newest, self.reader, Box::new(|key| key[0] != "events"));
+        Ok((draft.await?.finish(chain, &newest, self.reader)?, newest))
+    }
+
     /// The warning if a named object that the plan keeps, or one that it creates, has lost a part.
     pub async fn loss(
         &self,
@@ -27,6 +62,7 @@ impl Search<'_> {
             if is_named && matches!(self.when, When::Last) { &choice.roots[..] } else { &[] };
         let holders = Holders::new(plan, named, &choice.state);
         let mut losses = match self.when {
+            _ if choice.is_of_earlier_life => return Ok(None),
             When::Moment(_) => return Ok(None),
             // A namespace returns from its first deletion, without what only a later one took.
             When::Between(period) => choice.parts_in(period, plan),
@@ -66,9 +102,7 @@ impl Search<'_> {
         {
             return Ok(());
         }
-        let (chain, newest) = (self.past.chain, self.past.points.newest().await?);
-        let draft = Draft::read(chain, &newest, self.reader, Box::new(|key| key[0] != "events"));
-        let state = draft.await?.finish(chain, &newest, self.reader)?;
+        let (state, newest) = self.newest_state().await?;
         let gone = series.deletions.iter().filter(|trace| !trace.is_back());
         let gone = BTreeSet::from_iter(gone.map(|trace| &trace.place));
         let is_made =

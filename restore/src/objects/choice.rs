@@ -1,7 +1,7 @@
 //! The state from which an undelete takes its objects, and what must be said about it.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use holdfast_kube::State;
 use holdfast_kube::client::Client;
@@ -11,11 +11,12 @@ use holdfast_kube::deletions::{
 };
 use holdfast_kube::layout::Place;
 use holdfast_kube::print::title;
-use holdfast_kube::undelete::{Loss, Plan, Step, first_loss};
+use holdfast_kube::undelete::{Action, Loss, Plan, Step, first_loss};
 
+use super::deleted::naming;
 use super::revisions;
-use super::search::{Search, SearchError, When};
-use crate::read::past::{Window, in_brackets};
+use super::search::{Search, SearchError, When, owned};
+use crate::read::past::{Past, Window, in_brackets};
 use crate::read::select::Selected;
 use crate::support::text;
 
@@ -53,6 +54,15 @@ pub struct Choice {
     pub undone: Vec<Trace>,
     /// What else was deleted around then, and is still missing.
     pub(super) nearby: Vec<Trace>,
+    /// The same for the objects that return only by name.
+    unnamed: Vec<Trace>,
+    /// The last deletions of named objects that it does not undo, and that others have replaced.
+    pub(super) replaced: Vec<Trace>,
+    /// Its roots were created again after its deletions, and have lost nothing since.
+    pub(super) is_of_earlier_life: bool,
+    moments: Moments,
+    /// The write before which the objects without a moment of their own are read.
+    base: Mark,
 }
 
 /// The options that name the period of some writes.
@@ -92,7 +102,51 @@ impl Choice {
             text::count(others.clone().count(), "other object"),
             title(&example.place)
         );
-        Some((text, period_options(others.chain(&self.deletions).map(|trace| trace.began))))
+        // A chosen state has no deletions of its own, but what it returns is among the others.
+        let all = self.nearby.iter().chain(&self.deletions);
+        Some((text, period_options(all.map(|trace| trace.began))))
+    }
+
+    /// Says what went around the same time, and is neither in a plan nor in that of a period.
+    #[doc(hidden)]
+    pub fn nearby_by_name(&self, plan: &Plan<'_>) -> Option<String> {
+        let planned = BTreeSet::from_iter(plan.steps.iter().map(|step| &step.place));
+        let others =
+            Vec::from_iter(self.unnamed.iter().filter(|own| !planned.contains(&own.place)));
+        Some(format!(
+            "this plan leaves out {} that may have been deleted on purpose at about the same time, \
+             such as {}; `holdfast kube deleted` lists each with its command",
+            text::count(others.len(), "object"),
+            title(&others.first()?.place)
+        ))
+    }
+
+    /// The named objects that a plan keeps although they have replaced deleted ones that it does not
+    /// compare them with.
+    #[doc(hidden)]
+    pub fn kept_replacements(&self, plan: &Plan<'_>) -> Vec<&Trace> {
+        let is_kept = |trace: &&Trace| {
+            let mut steps = plan.steps.iter();
+            steps.any(|step| step.place == trace.place && matches!(step.action, Action::Keep(_)))
+        };
+        self.replaced.iter().filter(is_kept).collect()
+    }
+
+    /// For the replaced objects that a plan keeps: the words of the commands that give them their
+    /// old content. Objects of one namespace and moment share one.
+    #[doc(hidden)]
+    pub fn overwrites(&self, plan: &Plan<'_>, past: &Past<'_>) -> Vec<Vec<String>> {
+        let planned =
+            plan.replaced().map(|place| (place, self.moments.of(place).unwrap_or(self.base)));
+        let others = self.kept_replacements(plan).into_iter().map(|own| (&own.place, own.began));
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for (place, mark) in planned.chain(others) {
+            groups.entry((mark, &place.namespace)).or_default().push(place);
+        }
+        let words = |((mark, _), places): ((Mark, _), Vec<&Place>)| {
+            [naming(&places), past.options_before(mark), vec!["--overwrite".to_owned()]].concat()
+        };
+        groups.into_iter().map(words).collect()
     }
 
     /// The warning of the first of these deletions that is not undone.
@@ -151,6 +205,7 @@ impl Search<'_> {
             Some(state) => (state, end),
             None => (past.state_before(last).await?, last),
         };
+        let base_mark = base.1;
         let (draft, states) = revisions::read(past, &self.reader.layout, &moments, base).await?;
         let named = match states.iter().find(|(_, next)| *next == first) {
             Some((state, _)) => state.clone(),
@@ -173,12 +228,25 @@ impl Search<'_> {
         let is_asked =
             |own: &&Trace| self.period().is_some_and(|time| time.overlaps(own.began.served));
         let latest = timeline.traces().rfind(is_asked).map_or(last, |trace| trace.began);
-        let nearby = choice::nearby(&group(timeline.traces()), earliest, latest);
-        let (nearby, undone) = (nearby.into_iter().cloned().collect(), Vec::new());
-        let time = text::time(state.time_ms);
-        let reason = format!("({limit}{time}), {}", reason(&deletions, &moments));
-        let roots = moments.roots.into_iter().collect();
-        Ok(Choice { state, roots, reason, advice, deletions, undone, nearby })
+        let all = group(timeline.traces());
+        Ok(Choice {
+            roots: moments.roots.iter().cloned().collect(),
+            reason: format!(
+                "({limit}{}), {}",
+                text::time(state.time_ms),
+                reason(&deletions, &moments)
+            ),
+            undone: Vec::new(),
+            nearby: owned(choice::nearby(&all, earliest, latest)),
+            unnamed: owned(choice::nearby_by_name(&all, earliest, latest)),
+            replaced: Vec::new(),
+            is_of_earlier_life: false,
+            base: base_mark,
+            state,
+            advice,
+            deletions,
+            moments,
+        })
     }
 
     fn period(&self) -> Option<Period> {

@@ -1,7 +1,7 @@
 //! The list of deletions of objects, and the commands that undo them.
 
-use holdfast_kube::deletions::{Deletion, GoneIn, Pause, Root, Timeline, Trace, choice};
-use holdfast_kube::layout::NAMESPACES;
+use holdfast_kube::deletions::{Deletion, Fate, GoneIn, Pause, Timeline, Trace, choice};
+use holdfast_kube::layout::{NAMESPACES, Place};
 use holdfast_kube::print::{release_title, title, type_name};
 use holdfast_kube::state::Reader;
 
@@ -109,6 +109,7 @@ pub fn command(past: &Past<'_>, deletion: &Deletion<'_>, flags: &[String]) -> St
         Some(GoneIn::Restore) if is_newest && deletion.release().is_none() => names,
         Some(_) => [names, past.options_before(deletion.began())].concat(),
         None if is_newest && deletion.roots.len() == 1 => names,
+        None if deletion.is_of_node() => [names, past.options_before(deletion.began())].concat(),
         None => vec!["--deletion".to_owned(), deletion.began().revision.to_string()],
     };
     undelete_command(&[&words, flags].concat())
@@ -127,9 +128,9 @@ pub fn pinned_command(
         return Err(NoUndelete::Unknown);
     }
     let began = deletion.began();
-    let words = match deletion.unseen() {
-        Some(_) => [names(deletion), past.pinned_before(began)],
-        None => {
+    let words = match deletion.unseen().is_some() || deletion.is_of_node() {
+        true => [names(deletion), past.pinned_before(began)],
+        false => {
             [vec!["--deletion".to_owned(), began.revision.to_string()], past.history_options(began)]
         }
     };
@@ -155,12 +156,17 @@ fn names(deletion: &Deletion<'_>) -> Vec<String> {
         Some((namespace, name)) => {
             [vec!["--helm-release".to_owned(), name.clone()], in_namespace(namespace)].concat()
         }
-        None => {
-            let places = deletion.root_traces().map(|trace| &trace.place);
-            let names = places.map(|place| format!("{}/{}", type_name(&place.folder), place.name));
-            names.chain(in_namespace(&deletion.roots[0].trace.place.namespace)).collect()
-        }
+        None => naming(&Vec::from_iter(deletion.root_traces().map(|trace| &trace.place))),
     }
+}
+
+/// The words that name objects of one namespace.
+#[doc(hidden)]
+pub fn naming(places: &[&Place]) -> Vec<String> {
+    let names = places.iter().map(|place| format!("{}/{}", type_name(&place.folder), place.name));
+    names
+        .chain(places.first().map(|first| in_namespace(&first.namespace)).unwrap_or_default())
+        .collect()
 }
 
 /// The command line with these words.
@@ -207,19 +213,31 @@ pub(crate) fn remarks(deletion: &Deletion<'_>) -> String {
         }
         None => "",
     };
-    let exists = |root: &Root<'_>| {
-        root.trace.exists || root.trace.is_uninstall && root.traces().any(|trace| trace.exists)
-    };
-    let missing = deletion.traces().filter(|trace| trace.is_still_missing()).count();
-    let claims = deletion.traces().filter(|trace| trace.lacks_volume).count();
-    let mut lacking = Vec::from_iter((missing > 0).then(|| format!("{missing} of its objects")));
-    lacking
-        .extend((claims > 0).then(|| format!("the old volume of {}", text::count(claims, "PVC"))));
-    let since = match deletion.roots.iter().all(|root| root.successor().is_some()) {
-        false => "",
-        true if !deletion.roots.iter().all(exists) => " (created and deleted again since)",
-        true if lacking.is_empty() => " (exists again)",
-        true => &format!(" (created again, but without {})", lacking.join(" and ")),
-    };
-    format!("{unseen}{since}")
+    format!("{unseen}{}", since(deletion))
+}
+
+/// What has become of its objects.
+fn since(deletion: &Deletion<'_>) -> String {
+    let count = |test: fn(&Trace) -> bool| deletion.missing().filter(|own| test(own)).count();
+    let missing = count(|trace| trace.fate() == Fate::Missing);
+    let claims = count(|trace| trace.lacks_volume);
+    let replaced = count(|trace| trace.fate() == Fate::Replaced && !trace.lacks_volume);
+    let fates = Vec::from_iter(deletion.roots.iter().map(|root| root.fate()));
+    if !deletion.roots.iter().all(|root| root.successor().is_some()) {
+        let others = Some(replaced + claims).filter(|count| *count > 0);
+        return others.map(|count| format!(" ({count} replaced by others)")).unwrap_or_default();
+    }
+    let lacking = [
+        (missing > 0).then(|| format!("{missing} of its objects")),
+        (claims > 0).then(|| format!("the old volume of {}", text::count(claims, "PVC"))),
+        (replaced > 0).then(|| format!("the old content of {}", text::count(replaced, "object"))),
+    ];
+    let lacking = Vec::from_iter(lacking.into_iter().flatten());
+    match fates[..] {
+        _ if fates.contains(&Fate::Missing) => " (created and deleted again since)".to_owned(),
+        [Fate::Replaced] if deletion.release().is_some() => " (replaced by another release)".into(),
+        [Fate::Replaced] if replaced == 1 && lacking.len() == 1 => " (replaced by another)".into(),
+        _ if lacking.is_empty() => " (exists again)".to_owned(),
+        _ => format!(" (created again, but without {})", lacking.join(" and ")),
+    }
 }

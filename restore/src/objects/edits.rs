@@ -3,12 +3,12 @@
 //! What must hold: a version is called that only if the vault has every write from it to the
 //! object that the cluster has now. Otherwise the operator is told what is missing, and chooses.
 
-use holdfast_kube::layout::{ACCOUNTS, DEFINITIONS, NAMESPACES, Place};
+use holdfast_kube::layout::{ACCOUNTS, DEFINITIONS, NAMESPACES, Place, VOLUMES};
 use holdfast_kube::print::type_name;
 use holdfast_kube::resources::Resource;
 use holdfast_kube::revert::Controllers;
 use holdfast_kube::state::Reader;
-use holdfast_kube::{Object, ReadError, State, Unknown};
+use holdfast_kube::{Object, ReadError, State, Unknown, undelete};
 use holdfast_vault::chain::Chain;
 
 use super::object;
@@ -87,8 +87,23 @@ pub async fn surroundings(
     draft.finish(chain, selected, reader)
 }
 
-fn revision(object: &Object) -> i64 {
-    object.text("/metadata/resourceVersion").parse().unwrap_or(0)
+/// A state with what the pods of a workload use, and the volumes.
+///
+/// # Errors
+/// See [`BrowseError`].
+#[doc(hidden)]
+pub async fn with_needs(
+    chain: &Chain,
+    selected: &Selected,
+    reader: &Reader,
+    workload: &Object,
+) -> Result<State, BrowseError> {
+    let used = std::collections::HashSet::<Place>::from_iter(undelete::used_by(workload));
+    let namespace = workload.namespace().to_owned();
+    let is_wanted = move |[folder, own, name]: [&str; 3]| {
+        folder == VOLUMES || own == namespace && used.contains(&Place::new(folder, own, name))
+    };
+    Draft::read(chain, selected, reader, Box::new(is_wanted)).await?.finish(chain, selected, reader)
 }
 
 /// Whether no edit can lie between two versions, although other writes may.
@@ -101,8 +116,7 @@ fn is_same_generation(earlier: &Object, later: &Object) -> bool {
 
 /// Whether a stored version has all edits of the cluster's object.
 pub fn is_current(stored: &Object, live: &Object) -> bool {
-    stored.uid() == live.uid() && revision(stored) == revision(live)
-        || is_same_generation(stored, live)
+    undelete::is_current(stored, live)
 }
 
 /// A revision that can be chosen, and at which the object was as a change left it.

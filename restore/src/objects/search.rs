@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use holdfast_kube::State;
 use holdfast_kube::client::ApiError;
 use holdfast_kube::deletions::{
-    Mark, Pause, Period, REPLACED, Timeline, Trace, choice, group, is_container, is_short_lived,
-    recorded_release,
+    Fate, Mark, Pause, Period, REPLACED, Timeline, Trace, choice, group, is_container,
+    is_short_lived, recorded_release,
 };
 use holdfast_kube::layout::{DEFINITIONS, NAMESPACES, Place};
 use holdfast_kube::print::title;
@@ -86,6 +86,11 @@ pub struct Search<'a> {
 
 pub(super) fn owned(traces: Vec<&Trace>) -> Vec<Trace> {
     traces.into_iter().cloned().collect()
+}
+
+fn replaced(traces: &[Trace]) -> Vec<Trace> {
+    let is_replaced = |trace: &&Trace| trace.fate() == Fate::Replaced && trace.has_whole_version();
+    traces.iter().filter(is_replaced).cloned().collect()
 }
 
 fn refuse<T>(reason: String) -> Result<T, SearchError> {
@@ -226,6 +231,7 @@ impl Search<'_> {
         let base = if present.is_empty() { None } else { Some(past.points.newest().await?) };
         let mut choice = self.before(gone.to_vec(), base, None).await?;
         choice.roots.extend(present);
+        choice.replaced = replaced(&last);
         Ok(choice)
     }
 
@@ -241,7 +247,7 @@ impl Search<'_> {
         };
         let is_enough = |all: &Timeline| {
             let roots = series(all);
-            !roots.iter().all(Trace::is_routine) && all.covers(roots[0].began, Pause::SERIES.ms)
+            !roots.iter().all(Trace::is_automatic) && all.covers(roots[0].began, Pause::SERIES.ms)
         };
         let roots = series(&past.search(&wanted, past.newest_window(), is_enough).await?);
         check_finished(&roots)?;
@@ -266,12 +272,14 @@ impl Search<'_> {
     /// All that matches in the newest state, after these deletions were undone.
     async fn newest(&self, undone: Vec<Trace>) -> Result<Choice, SearchError> {
         let newest = point::select(self.past.chain, None).await?;
-        Ok(Choice { undone, ..self.matching(&newest, NEWEST).await? })
+        let mut choice = self.matching(&newest, NEWEST).await?;
+        (choice.replaced, choice.undone) = (replaced(&undone), undone);
+        Ok(choice)
     }
 
     /// All that matches in a state.
     async fn matching(&self, selected: &Selected, reason: &str) -> Result<Choice, SearchError> {
-        let choice = self.before(Vec::new(), Some(selected.clone()), None).await?;
+        let mut choice = self.before(Vec::new(), Some(selected.clone()), None).await?;
         let (state, revision) = (&choice.state, choice.state.revision);
         let targets = self.selection.targets(&state.resources)?;
         let mut named = targets.iter().filter_map(Target::place);
@@ -282,7 +290,8 @@ impl Search<'_> {
         if roots.is_empty() {
             return refuse(format!("nothing matches at revision {revision}, {reason}; {LISTED}"));
         }
-        Ok(Choice { roots, reason: choice.reason + reason, ..choice })
+        (choice.roots, choice.reason) = (roots, choice.reason + reason);
+        Ok(choice)
     }
 
     pub(super) fn roots_in(&self, state: &State) -> Result<Vec<Place>, SearchError> {

@@ -58,8 +58,11 @@ pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode
     if routine > 0 {
         errln!("Not shown: {} by controllers; --all lists them.", text::count(routine, "deletion"));
     }
-    if shown.iter().any(|deletion| deletion.root_traces().any(|trace| trace.exists)) {
-        errln!("What exists again may have other content. Its command compares that first.");
+    if shown.iter().flat_map(|one| one.traces()).any(|trace| trace.exists && trace.is_unreadable())
+    {
+        errln!(
+            "What exists again may have other content, since the deleted object cannot be read."
+        );
     }
     print_end(&past, warnings);
     Ok(ExitCode::SUCCESS)
@@ -130,6 +133,11 @@ impl List<'_> {
 
     fn as_json(&self, deletion: &Deletion<'_>, volumes: &[&str], all: Option<&str>) -> Value {
         let object = |Trace { place, .. }: &Trace| json!({"type": type_name(&place.folder), "namespace": place.namespace, "name": place.name});
+        let with_state = |trace: &Trace| {
+            let mut own = object(trace);
+            own["state"] = trace.fate().name().into();
+            own
+        };
         let (Mark { revision, time_ms, .. }, taken) =
             (deletion.began(), deletion.roots.iter().flat_map(|root| &root.taken));
         json!({
@@ -140,8 +148,8 @@ impl List<'_> {
             "unseen": deletion.unseen().map(unseen_word),
             "terminating": is_terminating(deletion),
             "volumes_at_risk": volumes,
-            "deleted": Value::from_iter(deletion.root_traces().map(object)),
-            "deleted_with_them": Value::from_iter(taken.copied().map(object)),
+            "deleted": Value::from_iter(deletion.root_traces().map(with_state)),
+            "deleted_with_them": Value::from_iter(taken.copied().map(with_state)),
             "command": self.command(deletion),
             "command_for_all": all,
         })

@@ -4,6 +4,7 @@ use super::super::point::{PointArguments, print_warnings};
 use super::super::recover::confirm;
 use super::super::store::Output;
 use super::cluster::ClusterArguments;
+use super::undelete::commands_for_needs;
 use super::{Source, SourceArguments};
 use anyhow::{Context, bail, ensure};
 use clap::Args;
@@ -12,10 +13,11 @@ use holdfast_kube::print::{plain, title};
 use holdfast_kube::resources::Resource;
 use holdfast_kube::revert::{Live, MANAGER, Outcome, Revert};
 use holdfast_kube::selection::Selection;
+use holdfast_kube::undelete::{self, Action, Plan};
 use holdfast_kube::{Object, State};
 use holdfast_restore::objects::edits::{self, Edit};
 use holdfast_restore::point;
-use holdfast_restore::select::Selected;
+use holdfast_restore::select::{Selected, Selector};
 use holdfast_restore::text;
 use serde_json::{Value, json};
 use std::process::ExitCode;
@@ -44,6 +46,9 @@ pub(crate) struct RevertArguments {
     /// controller changes the object back
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = holdfast_policies::duration::parse)]
     wait: Duration,
+    /// Write the old version although the cluster lacks something that its pods use
+    #[arg(long)]
+    keep_going: bool,
     /// Print the diff and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -71,6 +76,8 @@ struct Subject<'a> {
 /// What the operator is shown.
 struct Proposal<'a> {
     revert: Revert<'a>,
+    /// Whether the cluster has what that version needs.
+    plan: Plan<'a>,
     /// The revision of the version that returns.
     revision: i64,
     /// The edit that is undone, unless a moment was chosen.
@@ -95,6 +102,27 @@ impl Subject<'_> {
         let selected = point::select(self.source.vault.chain(), None).await?;
         print_warnings(&selected);
         self.at(&selected).await
+    }
+
+    /// The state that an old version is judged by: the chosen one, or that of its revision.
+    async fn needs_of(
+        &self,
+        old: &Object,
+        (chosen, revision): (Option<Selected>, i64),
+    ) -> anyhow::Result<Option<State>> {
+        if undelete::used_by(old).is_empty() {
+            return Ok(None);
+        }
+        let (Source { vault, reader }, _progress) = (&self.source, self.source.progress());
+        let selected = match chosen {
+            Some(selected) => selected,
+            // A snapshot keeps the last version of a key from before its oldest revision.
+            None => match point::select(vault.chain(), Some(Selector::Revision(revision))).await {
+                Ok(selected) => selected,
+                Err(_) => point::select(vault.chain(), None).await?,
+            },
+        };
+        Ok(Some(edits::with_needs(vault.chain(), &selected, reader, old).await?))
     }
 
     /// The newest state, and whether it has the cluster's version. Waits for a log that is written.
@@ -131,10 +159,11 @@ pub(super) async fn run(arguments: &RevertArguments) -> anyhow::Result<ExitCode>
     let (resource, place) = named.context("name one object, as TYPE/NAME")?;
     let (name, mut subject) = (title(&place), Subject { source, resource, place });
 
-    let is_chosen = !arguments.which.is_default();
-    let (state, stored) = match is_chosen {
-        true => subject.at(&arguments.which.select(subject.source.vault.chain()).await?).await?,
-        false => subject.newest().await?,
+    let (is_chosen, chain) = (!arguments.which.is_default(), subject.source.vault.chain());
+    let chosen = if is_chosen { Some(arguments.which.select(chain).await?) } else { None };
+    let (state, stored) = match &chosen {
+        Some(selected) => subject.at(selected).await?,
+        None => subject.newest().await?,
     };
     let roots = std::slice::from_ref(&subject.place);
     let destination = arguments.cluster.destination(&client, &state, roots).await?;
@@ -174,8 +203,13 @@ pub(super) async fn run(arguments: &RevertArguments) -> anyhow::Result<ExitCode>
     );
     let reason = edit.as_ref().map_or_else(|| text::time(state.time_ms), describe);
     arguments.output.say(format_args!("From revision {revision} ({reason}).\nInto {destination}."));
+    let needs = subject.needs_of(&old, (chosen, revision)).await?;
     let revert = live.plan(old).await.with_context(failed)?;
-    let mut result = carry_out(arguments, &name, Proposal { revert, revision, edit, undo }).await?;
+    let judged =
+        revert.judge(needs.as_ref().unwrap_or(&state), &subject.place, arguments.keep_going);
+    let plan = judged.await.with_context(failed)?;
+    let proposal = Proposal { revert, plan, revision, edit, undo };
+    let mut result = carry_out(arguments, &name, proposal).await?;
     result["server"] = client.config().server().into();
     if arguments.output == Output::Json {
         println!("{result:#}");
@@ -195,6 +229,9 @@ impl Proposal<'_> {
         let mut warnings = Vec::from_iter(left.map(|(field, controller)| {
             format!("{field} keeps its present value, since {controller} sets it")
         }));
+        warnings.extend(
+            self.plan.steps.iter().flat_map(|step| &step.notes).chain(&self.plan.warnings).cloned(),
+        );
         let overridden = self.revert.overridden();
         if !overridden.is_empty() {
             let fields = overridden.join(", ");
@@ -225,6 +262,30 @@ impl Proposal<'_> {
     }
 }
 
+/// Refuses a version whose pods lack something. The disks at risk are saved first.
+async fn check_needs(
+    arguments: &RevertArguments,
+    name: &str,
+    plan: &Plan<'_>,
+) -> anyhow::Result<()> {
+    for (place, reason) in plan.risks() {
+        arguments.output.say(format_args!("RETAIN {}: {reason}", title(place)));
+    }
+    if plan.risks().next().is_some() && !arguments.dry_run {
+        confirm("Set the policy Retain?", arguments.yes)?;
+        let report = plan.retain(&|line| errln!("{}", plain(line))).await;
+        arguments.output.say(&report);
+        ensure!(report.is_whole(), "cannot revert {name}: a disk is still at risk");
+    }
+    if let Some(Action::Blocked(reason)) = plan.steps.first().map(|step| &step.action) {
+        let flags = [arguments.source.flags(), arguments.cluster.flags()].concat();
+        let commands =
+            commands_for_needs(plan, &flags).into_iter().map(|line| format!("\n  {line}"));
+        bail!("cannot revert {name}: {}{}", plain(reason), String::from_iter(commands));
+    }
+    Ok(())
+}
+
 /// Shows the plan, asks, writes and watches. Gives the JSON document.
 async fn carry_out(
     arguments: &RevertArguments,
@@ -240,6 +301,7 @@ async fn carry_out(
             .say(format_args!("--- {name} now\n+++ {name} @{revision}\n{}", diff.trim_end()));
     }
     warnings.iter().for_each(|warning| arguments.output.say(format_args!("WARNING: {warning}")));
+    check_needs(arguments, name, &proposal.plan).await?;
     let mut result = json!({"revision": proposal.revision, "diff": diff, "warnings": warnings,
         "undo": proposal.undo});
     let (status, is_ok) = if !revert.writes() {

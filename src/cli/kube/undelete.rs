@@ -11,11 +11,11 @@ use anyhow::ensure;
 use clap::{Args, ValueEnum};
 use holdfast_kube::client::Client;
 use holdfast_kube::deletions::{Pause, Period};
-use holdfast_kube::print::plain;
+use holdfast_kube::print::{plain, title};
 use holdfast_kube::selection::Selection;
-use holdfast_kube::undelete::{self, Exclusion, Options, Plan};
+use holdfast_kube::undelete::{self, Exclusion, Options, Plan, Report, Request};
 use holdfast_restore::objects::choice::Choice;
-use holdfast_restore::objects::deleted::undelete_command;
+use holdfast_restore::objects::deleted::{naming, undelete_command};
 use holdfast_restore::objects::search::{Search, When};
 use holdfast_restore::past::Past;
 use holdfast_restore::point::Points;
@@ -26,6 +26,11 @@ use std::cell::{Cell, RefCell};
 use std::process::ExitCode;
 use std::time::Duration;
 
+/// The most commands that are printed for one purpose.
+const MAX_COMMANDS: usize = 10;
+const EMPTIED: &str = "What you named exists, but not all that it had.";
+const BLIND: &str = "Nothing of this state is missing, but the backup may lack the deletion that you \
+    mean. If it has a moment before that, choose it with --time or --revision.";
 const UNRECORDED: &str = "the backup does not have this deletion, so it may lack what was changed \
     or created after its newest state";
 
@@ -33,7 +38,7 @@ const UNRECORDED: &str = "the backup does not have this deletion, so it may lack
 #[derive(Args)]
 #[command(
     after_help = "Without a moment, each object returns as it was just before its deletion began.\n\
-    Exit code 0: everything is back and as ready as it was, 1: something is not."
+    Exit code 0: everything is back and as ready as it was, 1: something is not, or another object has replaced it."
 )]
 pub(crate) struct UndeleteArguments {
     /// TYPE NAME... or TYPE/NAME...; with --selector, --all or --since, also TYPE[,TYPE] or
@@ -196,119 +201,114 @@ async fn undelete(
     let choice = choice?;
     let destination = arguments.cluster.destination(client, &choice.state, &choice.roots).await?;
     search.check_is_newest(&choice, client, arguments.options(search, &choice)).await?;
-    let mut plan =
-        Plan::make(&choice.state, &choice.roots, client, arguments.options(search, &choice))
-            .await?;
+    let options = arguments.options(search, &choice);
+    let (choice, newest) = search.settle(choice, client, options).await?;
+    let mut request = Request::default();
+    request.options = arguments.options(search, &choice);
+    (request.newest, request.undoes_deletions) = (newest.as_ref(), !choice.deletions.is_empty());
+    let mut plan = Plan::of(&choice.state, &choice.roots, client, request).await?;
     let loss = search.loss(&choice, &plan, client).await?;
-
-    // Objects of these names exist, but they may be empty shells of the deleted ones.
-    let may_be_shell = !plan.writes() && !plan.is_blocked() && loss.is_none();
-    let earlier = match may_be_shell && !choice.undone.is_empty() {
-        true => Some(search.before(choice.undone.clone(), None, None).await?),
-        false => None,
-    };
-    let mut chosen = &choice;
-    if let Some(earlier) = &earlier {
-        let other =
-            Plan::make(&earlier.state, &earlier.roots, client, arguments.options(search, earlier))
-                .await?;
-        if plan.is_ready() || other.writes() || other.is_blocked() || !other.is_ready() {
-            (plan, chosen) = (other, earlier);
-        }
-    }
     drop(progress);
     plan.check_exclusions()?;
-    plan.warn_of_unsaved(search.past.end().revision - 1);
 
     search.doubt(&search.past.damage());
-    let caveat = match loss {
-        _ if earlier.is_some() && plan.writes() => Some(Caveat::Undone),
-        Some(_) => Some(Caveat::Emptied),
-        None => search.is_blind.get().then_some(Caveat::Blind),
-    };
+    let doubt = loss.as_ref().map(|_| EMPTIED).or(search.is_blind.get().then_some(BLIND));
     plan.warnings.extend(search.warnings.take().into_iter().chain(loss));
-    if matches!(search.when, When::Last) && chosen.has_unrecorded(&plan) {
+    if matches!(search.when, When::Last) && choice.has_unrecorded(&plan) {
         plan.warnings.push(UNRECORDED.to_owned());
     }
-    arguments
-        .output
-        .say(format_args!("From revision {} {}.", chosen.state.revision, chosen.reason));
-    match chosen.nearby(&plan) {
-        Some((text, period)) => {
-            let words = [period, arguments.source.flags(), arguments.cluster.flags()].concat();
-            let command = undelete_command(&words);
-            plan.warnings.push(format!("{text}. To undo all of that time: {command}"));
-        }
-        None => arguments.output.say(format_args!(
+    let replaced = choice.kept_replacements(&plan);
+    plan.warnings.extend(replaced.first().map(|first| {
+        format!("{} has replaced a deleted object with other content", title(&first.place))
+    }));
+    let flags = [arguments.source.flags(), arguments.cluster.flags()].concat();
+    let (nearby, by_name) = (choice.nearby(&plan), choice.nearby_by_name(&plan));
+    let say = |text: &str| arguments.output.say(text);
+    say(&format!("From revision {} {}.", choice.state.revision, choice.reason));
+    if nearby.is_none() && by_name.is_none() {
+        say(&format!(
             "The backup shows nothing else that is missing since a deletion within {} minutes.",
             Pause::NEARBY.ms / 60_000
-        )),
-    }
-    arguments.output.say(format_args!("Into {destination}.\n{plan}"));
-    carry_out(arguments, &plan, &plain(client.config().server()), chosen, caveat).await
-}
-
-/// Why a plan is not taken at its word.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Caveat {
-    /// The objects were created again after their deletion, so it is only shown.
-    Undone,
-    /// The backup may lack the deletion, so an empty plan proves nothing.
-    Blind,
-    /// What was named exists, but has lost objects that the plan does not have.
-    Emptied,
-}
-
-async fn carry_out(
-    arguments: &UndeleteArguments,
-    plan: &Plan<'_>,
-    server: &str,
-    choice: &Choice,
-    caveat: Option<Caveat>,
-) -> anyhow::Result<ExitCode> {
-    let (revision, warnings) = (choice.state.revision, &plan.warnings);
-    let mut result = json!({"revision": revision, "server": server, "warnings": warnings, "plan": plan.to_json()});
-    let mut is_whole = !plan.is_blocked();
-    if !plan.writes() && is_whole && caveat == Some(Caveat::Blind) {
-        is_whole = false;
-        arguments.output.say(
-            "Nothing of this state is missing, but the backup may lack the deletion that you mean. \
-             If it has a moment before that, choose it with --time or --revision.",
-        );
-    } else if !plan.writes() && caveat == Some(Caveat::Emptied) {
-        is_whole = false;
-        arguments
-            .output
-            .say("Nothing was changed: what you named exists, but not all that it had.");
-    } else if !plan.writes() {
-        arguments.output.say(match (is_whole, plan.is_ready()) {
-            (true, true) => "Nothing is missing, so nothing was changed.",
-            (true, false) => {
-                "Nothing is missing, but not all of it is ready. `kubectl describe` says why."
-            }
-            (false, _) => "Nothing was changed.",
-        });
-        is_whole &= plan.is_ready();
-    } else if plan.lacks_rights {
-        arguments
-            .output
-            .say("Nothing was changed. Use another kubeconfig, or --keep-going for the rest.");
-    } else if caveat == Some(Caveat::Undone) {
-        is_whole = false;
-        let advice = &choice.advice;
-        arguments.output.say(format_args!(
-            "Nothing was changed: what you named was created again after that deletion. To carry \
-             out this plan all the same, {advice}."
         ));
-    } else if !arguments.dry_run {
-        confirm("Go on?", arguments.yes)?;
-        let report = plan.execute(&|line| errln!("{}", plain(line))).await;
-        arguments.output.say(format_args!("\n{report}"));
-        (is_whole, result["result"]) = (report.is_whole(), report.to_json());
     }
-    result["ok"] = is_whole.into();
+    plan.warnings.extend(nearby.map(|(text, period)| {
+        let command = undelete_command(&[period, flags.clone()].concat());
+        format!("{text}. To undo all of that time: {command}")
+    }));
+    plan.warnings.extend(by_name);
+    say(&format!("Into {destination}.\n{plan}"));
+
+    let (report, is_whole) = carry_out(arguments, &plan, doubt, replaced.is_empty()).await?;
+    let overwrites = choice.overwrites(&plan, &search.past).into_iter().take(MAX_COMMANDS);
+    let overwrites = overwrites.map(|words| undelete_command(&[words, flags.clone()].concat()));
+    let (lacking, overwrites) = (commands_for_needs(&plan, &flags), Vec::from_iter(overwrites));
+    for (purpose, commands) in [
+        ("To bring back what the blocked workloads need:", &lacking),
+        ("To give what was replaced its old content:", &overwrites),
+    ] {
+        if !commands.is_empty() {
+            say(&format!("{purpose}\n  {}", commands.join("\n  ")));
+        }
+    }
     if arguments.output == Output::Json {
+        let mut result = json!({"revision": choice.state.revision, "server": plain(client.config().server()),
+            "warnings": plan.warnings, "plan": plan.to_json(), "ok": is_whole});
+        result["commands"] = [lacking, overwrites].concat().into();
+        if let Some(report) = report {
+            result["result"] = report.to_json();
+        }
         println!("{result:#}");
     }
     Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// The commands that bring back what the workloads of a plan lack.
+pub(super) fn commands_for_needs(plan: &Plan<'_>, flags: &[String]) -> Vec<String> {
+    let command = |place| undelete_command(&[&naming(&[place]), flags].concat());
+    plan.lacking().into_iter().take(MAX_COMMANDS).map(command).collect()
+}
+
+/// Gives the report if something was written, and whether all is back. `doubt` is why a plan that
+/// creates nothing does not prove that.
+async fn carry_out(
+    arguments: &UndeleteArguments,
+    plan: &Plan<'_>,
+    doubt: Option<&str>,
+    has_chosen_all: bool,
+) -> anyhow::Result<(Option<Report>, bool)> {
+    let say = |text: &str| arguments.output.say(text);
+    let creates = plan.steps.iter().any(|step| step.action.writes());
+    let doubt = doubt.filter(|_| !creates);
+    let is_replaced = plan.keeps_replacements() || !has_chosen_all;
+    let is_whole =
+        !plan.is_blocked() && !is_replaced && doubt.is_none() && (creates || plan.is_ready());
+    let has_work = creates && !plan.lacks_rights || plan.risks().next().is_some();
+    let mut report = None;
+    if has_work && !arguments.dry_run {
+        confirm("Go on?", arguments.yes)?;
+        let tell = |line: &str| errln!("{}", plain(line));
+        let done = match plan.lacks_rights {
+            true => plan.retain(&tell).await,
+            false => plan.execute(&tell).await,
+        };
+        say(&format!("\n{done}"));
+        report = Some(done);
+    }
+    let changed =
+        if report.is_some() { "Nothing else was changed." } else { "Nothing was changed." };
+    match doubt {
+        _ if plan.lacks_rights => {
+            say(&format!("{changed} Use another kubeconfig, or --keep-going for the rest."));
+        }
+        Some(doubt) if !plan.is_blocked() => say(&format!("{doubt} {changed}")),
+        _ if has_work => {}
+        _ if is_whole => say("Nothing is missing, so nothing was changed."),
+        _ if plan.is_blocked() => say(changed),
+        _ if is_replaced => {
+            say(&format!("Not everything is the object that was deleted. {changed}"));
+        }
+        _ => say("Nothing is missing, but not all of it is ready. `kubectl describe` says why."),
+    }
+    let is_whole = is_whole && report.as_ref().is_none_or(Report::is_whole);
+    Ok((report, is_whole))
 }

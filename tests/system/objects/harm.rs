@@ -252,6 +252,60 @@ async fn no_disk_is_lost_while_waiting_or_by_an_exclusion() {
     exclusions(&mut cluster).await;
 }
 
+/// Runs the first command that a text has printed below a heading.
+async fn run_printed(cluster: &mut Cluster<'_>, text: &str) {
+    cluster.stored().await;
+    let line = text.split("\n  holdfast ").nth(1).unwrap().lines().next().unwrap();
+    out(cluster.site.run(&words(&format!("{line} --yes --wait 1s"))).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kube-apiserver"]
+async fn what_is_refused_or_replaced_is_mended_by_the_printed_command() {
+    let site = Site::on_disk();
+    let mut cluster = Cluster::empty(&site).await;
+    cluster.each(&[
+        "create cm old --from-literal a=1",
+        "create deploy web --image example",
+        "set env deploy/web --from cm/old",
+        "set env deploy/web A-",
+        "delete cm old",
+    ]);
+    cluster.stored().await;
+    let revert = format!(
+        "revert deploy/web -y --wait 1s --kubeconfig {}",
+        cluster.api.kubeconfig().display()
+    );
+    let refused = failure(&cluster.kube(&revert).await);
+    assert_has(&refused, &["configmap default/old is gone", "--keep-going"]);
+    assert_eq!(cluster.field("deploy/web", "..configMapKeyRef.name"), "");
+    assert_has(&out(cluster.kube(&format!("{revert} --keep-going --dry-run")).await), &["WITHOUT"]);
+    run_printed(&mut cluster, &refused).await;
+    out(cluster.kube(&revert).await);
+    assert_eq!(cluster.field("deploy/web", "..configMapKeyRef.name"), "old");
+
+    cluster.each(&[
+        "create secret generic db --from-literal password=first",
+        "delete secret db",
+        "create secret generic db --from-literal password=other",
+    ]);
+    let replaced = failure(&cluster.undelete("secret/db").await);
+    assert_has(&replaced, &["it is another object, and differs in data.password"]);
+    cluster.each(&["create cm beside", "delete cm beside"]);
+    let beside = failure(&cluster.undelete("secret/db cm/beside --wait 1s").await);
+    assert_has(&beside, &["restored   configmap default/beside", "secret default/db has replaced"]);
+    run_printed(&mut cluster, &replaced).await;
+    assert_eq!(cluster.field("secret/db", ".data.password"), "Zmlyc3Q=");
+    assert_has(&out(cluster.undelete("secret/db").await), &["Nothing is missing"]);
+
+    let node = |name: &str| json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}, "spec": {"podCIDR": "10.9.0.0/24"}});
+    cluster.create(&node("w2"));
+    cluster.kubectl("delete node w2");
+    cluster.create(&node("w3"));
+    assert_has(&out(cluster.undelete("node/w2 --wait 1s").await), &["since node w3 has it"]);
+    assert_eq!(cluster.field("node/w2", ".spec.podCIDR"), "");
+}
+
 async fn versions(cluster: &mut Cluster<'_>) {
     const IMAGES: &str = ".items[*].spec.containers[0].image";
     const SETS: &str = "sts/canary sts/manual ds/agent";

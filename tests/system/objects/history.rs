@@ -68,8 +68,12 @@ async fn deletions_are_grouped_with_owners_that_only_a_snapshot_knows() {
     assert_has(field("command")[0], &[&format!("undelete --deletion {began} --from")]);
     log.write([config_map("shop/a")]).await;
     let whole = on_vault(&log.site, "kube deleted").await;
-    assert_has(&messages(&whole), &["may have other content"]);
     assert_has(&out(whole), &["namespace shop and 1 object (exists again)"]);
+    let other = json!({"metadata": {"uid": "other"}, "data": {"a": "b"}});
+    log.write([object("configmaps/shop/a", "ConfigMap", other)]).await;
+    let replaced = printed_json(&log.site, "kube deleted").await[0].take();
+    assert_has(&replaced["summary"].to_string(), &["without the old content of 1 object"]);
+    assert_eq!(replaced["deleted_with_them"][0]["state"], "replaced");
     assert_has(field("command")[1], &["undelete configmap/owner -n other --from"]);
     assert_eq!(
         printed_json(&log.site, "kube deleted --all -n other").await.as_array().unwrap().len(),
@@ -268,11 +272,12 @@ async fn each_uninstall_of_a_release_has_its_own_command() {
     let (began, _) = log.write([record("blog.v2", "uninstalling", "b")]).await;
     log.write([key(1), key(2)]).await;
     log.write([record("blog.v1", "deployed", "c")]).await;
-    let first = format!("Helm release h/blog and 2 objects (exists again): --deletion {began}");
+    let replaced = "replaced by another release";
+    let first = format!("Helm release h/blog and 2 objects ({replaced}): --deletion {began}");
     assert_eq!(deletions(&log.site).await, [&*first]);
     log.write([record("blog.v1", "uninstalled", "c")]).await;
     let second = "Helm release h/blog and 1 object: --helm-release blog -n h";
-    let first = first.replace("exists again", "created and deleted again since");
+    let first = first.replace(replaced, "created and deleted again since");
     assert_eq!(deletions(&log.site).await, [&first, second]);
 }
 

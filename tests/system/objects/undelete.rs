@@ -289,14 +289,9 @@ async fn created_again(cluster: &mut Cluster<'_>) {
     cluster.kubectl("delete ns/team");
     cluster.kubectl("create ns team");
 
-    let shell = failure(&cluster.undelete("ns/team").await);
-    assert_has(&shell, &["create     configmap team/first", "was created again after"]);
-    assert_eq!(cluster.kubectl("get -n team deploy -o name"), "");
-    let revision = shell.split("add --revision ").nth(1).unwrap().split('.').next().unwrap();
     let unready = "NOT READY  deployment team/app: 0 of 1 pods are ready";
-    let line = format!("ns/team --revision {revision} --wait 1s");
     assert_has(
-        &failure(&cluster.undelete(&line).await),
+        &failure(&cluster.undelete("ns/team --wait 1s").await),
         &["restored   configmap team/first", unready],
     );
     assert_has(&failure(&cluster.undelete("ns/team").await), &[unready, "Nothing is missing, but"]);
@@ -308,7 +303,9 @@ async fn replaced_deployment(cluster: &mut Cluster<'_>) {
     let revision = cluster.stored().await;
     cluster.kubectl("delete deploy/site --cascade=foreground");
     cluster.kubectl("create deploy site --image new");
-    out(cluster.undelete(&format!("deploy/site --revision {revision} --wait 1s")).await);
+    let line = format!("deploy/site --revision {revision} --wait 1s");
+    let replaced = ["NOT READY  deployment default/site: it is another object", " --overwrite "];
+    assert_has(&failure(&cluster.undelete(&line).await), &replaced);
     let images = cluster.kubectl("get pods -l app=site -o jsonpath={..image}");
     assert!(!images.contains("old"), "{images}");
     assert_has(&cluster.kubectl("get rs -l app=site -o jsonpath={..image}"), &["old"]);
@@ -471,8 +468,8 @@ async fn deletions_in_a_gap_and_before_a_restore_come_back() {
     let mut cluster = Cluster { api, agent, site: &site, etcd, pki };
 
     assert_has(&out(cluster.kube("deleted --objects").await), &["endpoints default/manual"]);
-    let shell = failure(&cluster.undelete("ns/team").await);
-    assert_has(&shell, &["create     configmap team/kept", "was created again after"]);
+    let shell = out(cluster.undelete("ns/team --dry-run").await);
+    assert_has(&shell, &["create     configmap team/kept"]);
     let both = cluster.undelete("cm/a cm/b --wait 1s").await;
     assert_has(&out(both), &["before the cluster's history was replaced"]);
     assert_eq!(cluster.kubectl("get cm -l late=yes -o name"), "configmap/b\n");
@@ -800,8 +797,8 @@ async fn shell_beside_another_namespace(cluster: &mut Cluster<'_>) {
     for line in ["create ns x", "delete ns x"].repeat(2).into_iter().chain(["create ns x"]) {
         cluster.kubectl(line);
     }
-    let both = failure(&cluster.undelete("ns/shell ns/x").await);
-    assert_has(&both, &["was created again after that deletion", "add --since "]);
+    let both = out(cluster.undelete("ns/shell ns/x --dry-run").await);
+    assert_has(&both, &["create     configmap shell/a", "keep       namespace x"]);
     cluster.kubectl("delete ns x");
     let mixed = cluster.undelete("ns/shell ns/x --dry-run").await.out;
     assert_has(&mixed, &["configmap shell/a, a part of the chosen objects, was deleted"]);
@@ -884,9 +881,7 @@ async fn emptied_namespace(cluster: &mut Cluster<'_>) {
     let history = helm("history blog -n dir");
     cluster.kubectl("delete ns dir");
     cluster.kubectl("create ns dir");
-    let shell = failure(&cluster.undelete("ns/dir").await);
-    let revision = shell.split("give --deletion ").nth(1).unwrap().split(' ').next().unwrap();
-    let report = out(cluster.undelete(&format!("--deletion {revision} --wait 1s")).await);
+    let report = out(cluster.undelete("ns/dir --wait 1s").await);
     assert_has(&report, &["and 1 object deleted just before"]);
     assert_eq!(cluster.kubectl("get cm a b c -n dir -o jsonpath={..v}"), "2");
     assert_eq!(run(&mut cluster.api.client("helm", &words("history blog -n dir"))), history);

@@ -1,9 +1,9 @@
 //! Reads the deletions of objects and of plain keys into one list of a limited size.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
-use holdfast_kube::deletions::{Deletion, Mark, Timeline, Trace, group};
+use holdfast_kube::deletions::{Deletion, Fate, Mark, Timeline, Trace, group};
 use holdfast_kube::layout::CLAIMS;
 use holdfast_kube::print::title;
 use holdfast_restore::objects::deleted::{self as objects, Filter, Listing};
@@ -150,10 +150,14 @@ impl Entry {
     ) -> Entry {
         let has_successor = deletion.roots.iter().any(|root| root.successor().is_some());
         let mut traces = Vec::from_iter(deletion.traces());
-        traces[1..].sort_by_key(|trace| !trace.is_still_missing());
+        let open = HashSet::<&[u8]>::from_iter(deletion.missing().map(|trace| &*trace.key));
+        traces[1..].sort_by_key(|trace| !open.contains(&*trace.key));
         let link = |trace: &Trace| {
-            let remark =
-                if has_successor && trace.is_still_missing() { " (still missing)" } else { "" };
+            let remark = match trace.fate() {
+                _ if !has_successor || !open.contains(&*trace.key) => "",
+                Fate::Replaced => " (replaced)",
+                _ => " (still missing)",
+            };
             let snapshot = past.snapshot_of(trace.began).filter(|_| trace.has_whole_version());
             let before = snapshot.map(|number| format!("{number}@{}", trace.began.revision - 1));
             let query = browse::query_for(&request.console.settings.layout, &trace.key);

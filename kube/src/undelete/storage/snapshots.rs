@@ -9,17 +9,20 @@ use std::collections::HashSet;
 
 use serde_json::{Value, json};
 
-use super::LostVolumes;
-use super::cluster::{collection, get_at};
-use super::plan::{Action, Plan, Step};
-use super::rules::{portable, remove};
 use crate::Object;
 use crate::client::{ApiError, Method};
 use crate::layout::Place;
+use crate::undelete::LostVolumes;
+use crate::undelete::cluster::collection;
+use crate::undelete::live::{Live, Lookup};
+use crate::undelete::plan::{Action, Plan, Step};
+use crate::undelete::planner::Planner;
+use crate::undelete::rules::{portable, remove};
 
 const GROUP: &str = "snapshot.storage.k8s.io";
 pub(super) const SNAPSHOTS: &str = "snapshot.storage.k8s.io/volumesnapshots";
 pub(super) const CONTENTS: &str = "snapshot.storage.k8s.io/volumesnapshotcontents";
+const OTHER: &str = "it is another snapshot";
 const DESTROYED: &str = "the deletion policy Delete has probably destroyed the snapshot. If the \
     storage system still has it, give --lost-volumes recreate; otherwise exclude it";
 
@@ -27,11 +30,11 @@ fn is_kind(object: &Object, kind: &str) -> bool {
     object.group() == GROUP && object.kind() == kind
 }
 
-pub(super) fn is_snapshot_or_content(object: &Object) -> bool {
+pub(in crate::undelete) fn is_snapshot_or_content(object: &Object) -> bool {
     is_kind(object, "VolumeSnapshot") || is_content(object)
 }
 
-pub(super) fn is_content(object: &Object) -> bool {
+pub(in crate::undelete) fn is_content(object: &Object) -> bool {
     is_kind(object, "VolumeSnapshotContent")
 }
 
@@ -53,7 +56,7 @@ fn handle(content: &Object) -> Option<&str> {
 }
 
 /// A content that stands for the same snapshot, and can neither take nor destroy one.
-pub(super) fn imported(content: &Object) -> Value {
+pub(in crate::undelete) fn imported(content: &Object) -> Value {
     let mut new = portable(content);
     let marks = ["deleted", "created"]
         .map(|verb| format!("snapshot.storage.kubernetes.io/volumesnapshot-being-{verb}"));
@@ -65,34 +68,37 @@ pub(super) fn imported(content: &Object) -> Value {
     new
 }
 
+/// Whether a VolumeSnapshot has data of its own, and not that of an earlier one.
+pub(in crate::undelete) fn is_taken_anew(snapshot: &Object) -> bool {
+    !snapshot.text("/spec/source/persistentVolumeClaimName").is_empty()
+}
+
 /// What `live` lacks of the readiness that `old` had.
-pub(super) fn unready(old: &Object, live: &Object) -> Option<String> {
+pub(in crate::undelete) fn unready(old: &Object, live: &Object) -> Option<String> {
     let is_ready = |object: &Object| object.json["status"]["readyToUse"] == true;
-    let is_new = !live.text("/spec/source/persistentVolumeClaimName").is_empty();
     Some(match live.text("/status/error/message") {
         _ if !is_ready(old) => return None,
-        _ if is_new => "it is another snapshot. To switch, give its content the deletion policy \
-            Retain, delete it, and undelete the old one"
-            .to_owned(),
+        _ if is_taken_anew(live) => OTHER.to_owned(),
         _ if is_ready(live) => return None,
         "" => "the snapshot controller has not reported it ready".to_owned(),
         message => format!("it is not ready: {message}"),
     })
 }
 
-impl Plan<'_> {
+impl Planner<'_> {
     /// Finds the data of each VolumeSnapshot that is created, or blocks it.
-    pub(super) async fn bind_snapshots(&mut self) {
+    pub(super) fn bind_snapshots(&mut self, live: &Live) {
         let is_replaced = |step: &&Step| {
             step.place.folder == SNAPSHOTS
-                && (step.is_missing() || step.live.as_ref().is_some_and(|it| it.0 != step.old_uid))
+                && (step.is_missing()
+                    || step.live.as_ref().is_some_and(|it| it.uid != step.old_uid))
         };
         let replaced = self.steps.iter().filter(is_replaced);
         let replaced: HashSet<_> =
-            replaced.filter_map(|it| content_of(&self.old(it).ok()?)).collect();
+            replaced.filter_map(|it| content_of(&self.context.old(it).ok()?)).collect();
         for at in 0..self.steps.len() {
             if let Some(old) = self.missing(at, SNAPSHOTS) {
-                let found = self.content_for(&old).await;
+                let found = self.content_for(&old, live);
                 let step = &mut self.steps[at];
                 match found {
                     Ok(Some(content)) => {
@@ -105,6 +111,8 @@ impl Plan<'_> {
                     Ok(None) => step.notes.push("it had no data, and is taken now".to_owned()),
                     Err(reason) => step.action = Action::Blocked(reason),
                 }
+            } else if let Some(advice) = self.advice_for_other_snapshot(&self.steps[at], live) {
+                self.steps[at].shortfall = Some(advice);
             } else if let Some(old) = self.missing(at, CONTENTS) {
                 let step = &self.steps[at];
                 self.steps[at].action = match () {
@@ -121,19 +129,40 @@ impl Plan<'_> {
         }
     }
 
+    /// The snapshot that has taken the name may be the only one that is left.
+    fn advice_for_other_snapshot(&self, step: &Step, live: &Live) -> Option<String> {
+        step.kept().filter(|present| present.unready.as_deref() == Some(OTHER))?;
+        let obstacle = match self.content_for(&self.context.old(step).ok()?, live) {
+            Err(reason) => Some(format!("keep it, since the old one could not return: {reason}")),
+            Ok(_) if live.is_denied("create", &Place::new(CONTENTS, "", "")) => {
+                Some("keep it, since the kubeconfig's user may not create a content".to_owned())
+            }
+            Ok(_) => self.obstacle_to_switch(step, live),
+        };
+        Some(match obstacle {
+            Some(obstacle) => format!("{OTHER}; {obstacle}"),
+            None => format!(
+                "{OTHER}. To switch, give its content the deletion policy Retain, delete it, and {}",
+                self.repetition()
+            ),
+        })
+    }
+
     /// For a content that is gone.
     fn is_destroyed(&self, content: &Object) -> bool {
         content.text("/spec/deletionPolicy") == "Delete"
-            && self.options.lost_volumes != Some(LostVolumes::Recreate)
+            && self.context.options.lost_volumes != Some(LostVolumes::Recreate)
     }
 
     /// The content to create for a VolumeSnapshot; `None` if it had not been taken.
-    async fn content_for(&self, snapshot: &Object) -> Result<Option<Value>, String> {
+    fn content_for(&self, snapshot: &Object, live: &Live) -> Result<Option<Value>, String> {
         let Some(place) = content_of(snapshot) else { return Ok(None) };
-        let live = get_at(self.client, self.state, &place).await;
-        let live = live.map_err(|error| format!("its content cannot be read: {error}"))?;
-        let (is_gone, name) = (live.is_none(), &place.name);
-        let content = live.or_else(|| self.state.object(&place));
+        let (content, is_gone) = match live.object(&place) {
+            Lookup::Found(content) => (Some(content.clone()), false),
+            Lookup::Absent => (self.context.state.object(&place), true),
+            Lookup::Unreadable(why) => return Err(format!("its content cannot be read: {why}")),
+        };
+        let name = &place.name;
         let content =
             content.ok_or(format!("its content {name} is gone, and not in the backup"))?;
         let user = |field: &str| content.text(&format!("/spec/volumeSnapshotRef/{field}"));
@@ -151,16 +180,18 @@ impl Plan<'_> {
         remove(&mut new, "/spec/volumeSnapshotRef", &["uid", "resourceVersion"]);
         Ok(Some(new))
     }
+}
 
+impl Plan<'_> {
     /// Creates the content of a VolumeSnapshot, and makes the snapshot ask for it.
-    pub(super) async fn create_content(
+    pub(in crate::undelete) async fn create_content(
         &self,
         content: &Value,
         snapshot: &mut Value,
     ) -> Result<(), ApiError> {
         let version = content["apiVersion"].as_str().unwrap_or_default();
-        let path =
-            collection(&self.state.resource(CONTENTS), version, "") + "?fieldManager=holdfast";
+        let path = collection(&self.context.state.resource(CONTENTS), version, "")
+            + "?fieldManager=holdfast";
         match self.client.call(Method::POST, &path, Some(content)).await {
             // Otherwise an earlier attempt has created it.
             Err(error) if error.code != 409 => return Err(error),

@@ -3,27 +3,31 @@
 //!
 //! The policy stays Retain afterwards, since whatever deleted the claim may do so again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use futures::StreamExt;
 use serde_json::json;
 
-use super::cluster::{self, get_at, path_of};
-use super::execute::{Setback, repeated};
-use super::plan::Plan;
-use super::report::Outcome;
 use super::snapshots::{self, CONTENTS, SNAPSHOTS};
 use super::volumes::volume_of;
-use super::{AT_ONCE, workloads};
 use crate::Object;
 use crate::client::Method;
 use crate::layout::{CLAIMS, NAMESPACES, Place, VOLUMES};
 use crate::print::title;
+use crate::undelete::cluster::path_of;
+use crate::undelete::execute::{Setback, repeated};
+use crate::undelete::live::{Live, Lookup};
+use crate::undelete::plan::Plan;
+use crate::undelete::planner::Planner;
+use crate::undelete::report::{Outcome, Report};
+use crate::undelete::{AT_ONCE, workloads};
+
+const MAY_NOT_PATCH: &str = "the kubeconfig's user may not patch it";
 
 /// A PersistentVolume or VolumeSnapshotContent whose data Kubernetes is about to destroy.
 #[derive(Debug, Clone)]
-pub(super) struct Risk {
-    pub(super) place: Place,
+pub(in crate::undelete) struct Risk {
+    pub(in crate::undelete) place: Place,
     /// The claim or VolumeSnapshot.
     user: Place,
     /// Delete, or Recycle, which empties the disk.
@@ -76,7 +80,7 @@ fn storage_of(user: &Object) -> Option<Place> {
 
 impl Risk {
     /// For the plan.
-    pub(super) fn describe(&self) -> String {
+    pub(in crate::undelete) fn describe(&self) -> String {
         let Terms { policy_name, data, .. } = terms(&self.place);
         format!(
             "its {policy_name} {} destroys the {data} once {} is gone, so it is set to Retain first",
@@ -86,131 +90,133 @@ impl Risk {
     }
 }
 
-impl Plan<'_> {
+/// The risk to a volume or content, unless its user is known to stay.
+fn risk(place: &Place, storage: &Object, live: &Live, doomed: &BTreeSet<Place>) -> Option<Risk> {
+    let Terms { policy, reference, user_folder, .. } = terms(place);
+    let text = |name: &str| storage.text(&format!("/spec/{reference}/{name}"));
+    let was = storage.text(&format!("/spec/{policy}")).to_owned();
+    if !["Delete", "Recycle"].contains(&&*was) || text("uid").is_empty() {
+        return None;
+    }
+    let user = Place::new(user_folder, text("namespace"), text("name"));
+    let namespace = Place::new(NAMESPACES, "", &user.namespace);
+    let user_stays = match live.object(&user) {
+        Lookup::Found(present) => !present.is_terminating() && present.uid() == text("uid"),
+        Lookup::Absent | Lookup::Unreadable(_) => false,
+    };
+    let namespace_stays = match live.object(&namespace) {
+        Lookup::Found(present) => !present.is_terminating(),
+        Lookup::Absent => false,
+        // Its deletion would show in the user within seconds.
+        Lookup::Unreadable(_) => true,
+    };
+    let is_doomed =
+        storage.is_terminating() || doomed.contains(&user) || doomed.contains(&namespace);
+    (is_doomed || !user_stays || !namespace_stays).then(|| Risk { place: place.clone(), user, was })
+}
+
+impl Planner<'_> {
     /// Finds the volumes at risk, whatever the plan does with their claims.
-    pub(super) async fn find_risks(&mut self) {
-        let doomed = self.doomed();
-        let candidates = self.storage_in_question(&doomed).await;
-        let looks = candidates.into_iter().map(async |place| {
-            let live = get_at(self.client, self.state, &place).await;
-            let risk = match &live {
-                Ok(Some(storage)) => self.risk(&place, storage, &doomed).await,
-                Ok(None) => None,
-                Err(_) => self.risk_by_backup(&place, &doomed).await,
+    pub(super) fn find_risks(&mut self, live: &Live, doomed: &BTreeSet<Place>) {
+        for place in self.storage_in_question(live, doomed) {
+            let (found, obstacle) = match live.object(&place) {
+                Lookup::Found(storage) => (risk(&place, storage, live, doomed), None),
+                Lookup::Absent => continue,
+                Lookup::Unreadable(why) => {
+                    let newest = self.context.newest.and_then(|newest| newest.object(&place));
+                    let stored = newest.or_else(|| self.context.state.object(&place));
+                    (stored.and_then(|own| risk(&place, &own, live, doomed)), Some(why))
+                }
             };
-            Some((risk?, live.err()))
-        });
-        let found: Vec<_> = futures::stream::iter(looks).buffered(AT_ONCE).collect().await;
-        let mut may_patch = BTreeMap::new();
-        for (risk, error) in found.into_iter().flatten() {
-            let folder = risk.place.folder.clone();
-            if !may_patch.contains_key(&folder) {
-                let resource = self.state.resource(&folder);
-                let missing = cluster::missing_verb(self.client, &resource, "", &["patch"]).await;
-                may_patch.insert(folder.clone(), missing.is_none());
-            }
-            if error.is_none() && may_patch[&folder] {
+            let Some(risk) = found else { continue };
+            let denial = || live.is_denied("patch", &place).then_some(MAY_NOT_PATCH);
+            let Some(obstacle) = obstacle.or_else(denial) else {
                 self.risks.push(risk);
                 continue;
-            }
-            let Terms { policy_name, data, .. } = terms(&risk.place);
+            };
+            let Terms { policy_name, data, .. } = terms(&place);
             self.warnings.push(format!(
                 "{} has the {policy_name} {}, which destroys the {data} once {} is gone, and \
-                 Holdfast cannot change that: {}. Have an administrator run now: {}",
-                title(&risk.place),
+                 Holdfast cannot change that: {obstacle}. Have an administrator run now: {}",
+                title(&place),
                 risk.was,
                 title(&risk.user),
-                error.map_or("the kubeconfig's user may not patch it".into(), |it| it.message),
-                command(&risk.place, "Retain")
+                command(&place, "Retain")
             ));
         }
     }
 
     /// The volumes and contents of the plan, of the claims that its pods mount, and of all that is
     /// in a terminating namespace, even if that is newer than the backup.
-    async fn storage_in_question(&self, doomed: &BTreeSet<Place>) -> BTreeSet<Place> {
+    fn storage_in_question(&mut self, live: &Live, doomed: &BTreeSet<Place>) -> BTreeSet<Place> {
         let (mut users, mut storage) = (BTreeSet::new(), BTreeSet::new());
         for step in &self.steps {
             match &*step.place.folder {
                 CLAIMS | SNAPSHOTS => drop(users.insert(step.place.clone())),
                 VOLUMES | CONTENTS => drop(storage.insert(step.place.clone())),
-                _ if step.is_missing() && step.stage.has_pods() => {
-                    let Ok(old) = self.old(step) else { continue };
+                _ if step.is_missing() && step.stage.has_pods() || step.starts_pods() => {
+                    let Ok(old) = self.context.old(step) else { continue };
                     users.extend(workloads::references(&old).filter(|it| it.folder == CLAIMS));
                 }
                 _ => {}
             }
+            // A claim that has replaced the old one may be going too.
+            storage.extend(step.live.as_ref().and_then(|present| present.volume.clone()));
         }
-        storage.extend(users.iter().filter_map(|user| storage_of(&self.state.object(user)?)));
+        storage
+            .extend(users.iter().filter_map(|user| storage_of(&self.context.state.object(user)?)));
+        if !users.is_empty() {
+            let reserved = self.reserved_volumes().into_iter().filter(|own| users.contains(&own.0));
+            storage.extend(reserved.flat_map(|(_, volumes)| volumes).map(|(volume, _)| volume));
+        }
         for namespace in doomed.iter().filter(|place| place.folder == NAMESPACES) {
             for folder in [CLAIMS, SNAPSHOTS] {
-                let live = cluster::list(self.client, self.state, folder, &namespace.name).await;
-                storage.extend(live.unwrap_or_default().iter().filter_map(storage_of));
+                match live.list(folder, &namespace.name, "") {
+                    Ok(all) => storage.extend(all.iter().filter_map(storage_of)),
+                    Err(why) => self.warnings.push(format!(
+                        "disks that are newer than the backup may go with {}: {why}",
+                        title(namespace)
+                    )),
+                }
             }
         }
         storage
     }
 
-    async fn risk(
-        &self,
-        place: &Place,
-        storage: &Object,
-        doomed: &BTreeSet<Place>,
-    ) -> Option<Risk> {
-        let Terms { policy, reference, user_folder, .. } = terms(place);
-        let text = |name: &str| storage.text(&format!("/spec/{reference}/{name}"));
-        let was = storage.text(&format!("/spec/{policy}")).to_owned();
-        if !["Delete", "Recycle"].contains(&&*was) || text("uid").is_empty() {
-            return None;
-        }
-        let user = Place::new(user_folder, text("namespace"), text("name"));
-        let stays = async |place: &Place, uid: Option<&str>| {
-            let is_there =
-                |it: Object| !it.is_terminating() && uid.is_none_or(|uid| uid == it.uid());
-            !doomed.contains(place)
-                && get_at(self.client, self.state, place)
-                    .await
-                    .map_or(true, |it| it.is_some_and(is_there))
-        };
-        let is_safe = !storage.is_terminating()
-            && stays(&user, Some(text("uid"))).await
-            && stays(&Place::new(NAMESPACES, "", &user.namespace), None).await;
-        (!is_safe).then(|| Risk { place: place.clone(), user, was })
-    }
-
-    /// For a user who may not read volumes.
-    async fn risk_by_backup(&self, place: &Place, doomed: &BTreeSet<Place>) -> Option<Risk> {
-        self.risk(place, &self.state.object(place)?, doomed).await
-    }
-
     /// Says which pods keep a terminating claim, since the plan would wait for them in vain.
-    pub(super) async fn name_users_of_claims(&mut self) {
-        let (doomed, mut pods) = (self.doomed(), BTreeMap::new());
+    pub(super) fn name_users_of_claims(&mut self, live: &Live, doomed: &BTreeSet<Place>) {
         let is_held = |place: &Place| {
             place.folder == CLAIMS
                 && doomed.contains(place)
                 && !doomed.contains(&Place::new(NAMESPACES, "", &place.namespace))
         };
         for step in self.steps.iter_mut().filter(|step| is_held(&step.place)) {
-            let namespace = &step.place.namespace;
-            if !pods.contains_key(namespace) {
-                let listed = cluster::list(self.client, self.state, "pods", namespace).await;
-                pods.insert(namespace.clone(), listed.unwrap_or_default());
-            }
             let holds = |pod: &&Object| {
                 !pod.is_terminating()
                     && !pod.text("/spec/nodeName").is_empty()
                     && workloads::references(pod).any(|place| place == step.place)
             };
-            step.advice = advice(&Vec::from_iter(pods[namespace].iter().filter(holds)));
+            step.advice = match live.list("pods", &step.place.namespace, "") {
+                Ok(pods) => advice(&Vec::from_iter(pods.iter().filter(holds))),
+                Err(_) => Some("it stays while a pod uses it".to_owned()),
+            };
         }
     }
+}
 
-    /// Sets the policies to Retain.
-    pub(super) async fn retain(&self, tell: &dyn Fn(&str)) -> Vec<(Place, Outcome, Vec<String>)> {
+impl Plan<'_> {
+    /// The volumes and volume snapshots at risk, each with the reason.
+    #[doc(hidden)]
+    pub fn risks(&self) -> impl Iterator<Item = (&Place, String)> {
+        self.risks.iter().map(|risk| (&risk.place, risk.describe()))
+    }
+
+    /// Saves those, and does nothing else.
+    #[doc(hidden)]
+    pub async fn retain(&self, tell: &dyn Fn(&str)) -> Report {
         let each = self.risks.iter().map(async |Risk { place, was, .. }| {
             let Terms { policy, policy_name, .. } = terms(place);
-            let path = path_of(self.state, place) + "?fieldManager=holdfast";
+            let path = path_of(self.context.state, place) + "?fieldManager=holdfast";
             let patch = json!({"spec": {policy: "Retain"}});
             let set = repeated(async || {
                 match self.client.call(Method::PATCH, &path, Some(&patch)).await {
@@ -234,7 +240,8 @@ impl Plan<'_> {
             };
             (place.clone(), outcome, Vec::new())
         });
-        futures::stream::iter(each).buffered(AT_ONCE).collect().await
+        let objects = futures::stream::iter(each).buffered(AT_ONCE).collect().await;
+        Report { objects, is_verbose: self.context.options.is_verbose }
     }
 }
 
