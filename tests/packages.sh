@@ -11,6 +11,7 @@
 #   openssl, pkill, curl   used on the machines of tests/runbooks.py
 #   npm               fetches Azurite, the emulator of Azure's storage
 #   chromedriver      drives Chromium through the console's pages
+#   nginx             stands before the console as its reverse proxy
 #   strace            slows a member's disk in tests/system/daemon/care.rs
 #   debootstrap       makes the clean Debian of tests/installing.sh
 #   buildah           makes the container image
@@ -22,7 +23,7 @@ set -euo pipefail
 PATH=$PATH:/usr/sbin:/sbin
 
 [ $# -gt 0 ] || set -- restic systemd-analyze ip openssl pkill curl debootstrap buildah prometheus prometheus-alertmanager \
-  nft dnsmasq faketime xfs_io mkfs.ext4 npm chromedriver strace
+  nft dnsmasq faketime xfs_io mkfs.ext4 npm chromedriver nginx strace
 missing=()
 for program in "$@"; do
   command -v "$program" >/dev/null && continue
@@ -57,7 +58,7 @@ fi
 "${as_root[@]}" apt-get update -q
 DEBIAN_FRONTEND=noninteractive "${as_root[@]}" apt-get install -y -q --no-install-recommends "${missing[@]}"
 # Nor shall it start with the machine, or run because a policy that was there allows it.
-for service in prometheus prometheus-alertmanager; do
+for service in prometheus prometheus-alertmanager nginx; do
   [[ " ${missing[*]} " = *" $service "* ]] || continue
   if command -v systemctl >/dev/null; then "${as_root[@]}" systemctl disable -q "$service"; fi
   if [ -d /run/systemd/system ]; then "${as_root[@]}" systemctl stop "$service"; fi

@@ -15,6 +15,7 @@ use holdfast_vault::chain::Chain;
 use holdfast_vault::format::hex;
 use holdfast_vault::{StoreError, agents, status};
 
+use crate::point::{Clock, Point};
 use crate::query::Query;
 use crate::{Backups, Console, Level, lock};
 
@@ -49,15 +50,30 @@ pub(crate) fn copy_id(location: &Location) -> String {
 /// The cluster and the copy with this name in a path.
 pub(crate) fn find(fleet: &Fleet, id: &str, now_ms: i64) -> Option<(Line, Location)> {
     let line = fleet.line(id.split('-').next()?.parse().ok()?, now_ms)?;
-    let copy = match id.contains('-') {
-        true => line.copies.iter().find(|copy| copy_id(&copy.location) == id),
-        false => line.copies.iter().min_by_key(|copy| copy.error.is_some()),
+    let location = match id.contains('-') {
+        true => line.copies.iter().map(|copy| &copy.location).find(|own| copy_id(own) == id),
+        false => first_copy(&line),
     };
-    let location = copy?.location.clone();
+    let location = location?.clone();
     Some((line, location))
 }
 
+/// The first copy that can be read.
+pub(crate) fn first_copy(line: &Line) -> Option<&Location> {
+    Some(&line.copies.iter().min_by_key(|copy| copy.error.is_some())?.location)
+}
+
 impl Console {
+    /// Reads Kubernetes objects. A KMS plugin that a vault's files name is that of another machine,
+    /// and is not asked.
+    pub(crate) fn reader(&self, chain: &Chain) -> Reader {
+        let stored = || keys::from_vault(chain, None).into();
+        Reader {
+            layout: self.settings.layout.clone(),
+            keyring: self.settings.keyring.clone().unwrap_or_else(stored),
+        }
+    }
+
     /// Opens a copy up to its newest commit. A snapshot file has no location.
     pub(crate) async fn open(&self, location: Option<&Location>) -> anyhow::Result<Arc<OpenVault>> {
         let (fleet, location) = match &self.backups {
@@ -99,15 +115,18 @@ impl Request<'_> {
         shell_line(&[&["holdfast".to_owned()], words, &self.opened.flags].concat())
     }
 
-    /// Reads Kubernetes objects. A KMS plugin that a vault's files name is that of another machine,
-    /// and is not asked.
     pub(crate) fn reader(&self) -> Reader {
-        let settings = &self.console.settings;
-        let stored = || keys::from_vault(self.chain(), None).into();
-        Reader {
-            layout: settings.layout.clone(),
-            keyring: settings.keyring.clone().unwrap_or_else(stored),
-        }
+        self.console.reader(self.chain())
+    }
+
+    /// The state that a word of a form names.
+    pub(crate) async fn point(&self, word: &str) -> anyhow::Result<Point> {
+        Point::select(self.chain(), word, self.clock()).await
+    }
+
+    /// What a typed time is read by.
+    pub(crate) fn clock(&self) -> Clock {
+        Clock::new(self.now_ms, self.query.text("zone"))
     }
 
     /// The prefixes of the console's flags and of every agent's `sensitivePrefixes`.

@@ -14,11 +14,14 @@ use axum::response::{Html, IntoResponse, Redirect, Response};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use holdfast_vault::access::sha256;
 
+use crate::external::ExternalUrl;
 use crate::login::{self, Login, SESSION_MS, Token};
 use crate::query::Query;
 use crate::tls::Tls;
 use crate::{metrics, now_ms};
 
+/// Tells a probe that the process answers, and nothing else.
+const LIVENESS: &str = "/livez";
 const MAX_FORM_BYTES: usize = 16 << 10;
 const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 /// Without a login not even the style sheet is served, so the login's page has its own.
@@ -43,6 +46,9 @@ pub(crate) struct Guard {
     pub(crate) login: Arc<Login>,
     pub(crate) metrics_token: Option<Token>,
     pub(crate) tls: Option<Tls>,
+    pub(crate) external: Option<ExternalUrl>,
+    /// Whether the browser speaks TLS, to the console or to its proxy.
+    pub(crate) is_secure: bool,
     /// Browsers share cookies between the ports of a host, so it has the port in it.
     pub(crate) cookie_name: String,
 }
@@ -55,6 +61,7 @@ pub(crate) struct LocalAddress(pub(crate) IpAddr);
 #[template(path = "login.html")]
 struct LoginPage<'a> {
     style: &'a str,
+    base: &'a str,
     has_token: bool,
     was_refused: bool,
     /// The page that follows the login.
@@ -85,12 +92,23 @@ impl Guard {
         if self.tls.is_some() { "https" } else { "http" }
     }
 
-    async fn answer(&self, request: Request, next: Next) -> Response {
+    /// What stands before the path of each link.
+    pub(crate) fn base(&self) -> &str {
+        self.external.as_ref().map_or("", |url| &url.base)
+    }
+
+    async fn answer(&self, mut request: Request, next: Next) -> Response {
+        if let Some(uri) = self.external.as_ref().and_then(|url| url.without_base(request.uri())) {
+            *request.uri_mut() = uri;
+        }
+        if request.uri().path() == LIVENESS {
+            return "ok\n".into_response();
+        }
         let headers = request.headers();
         let host = value(headers, "host").unwrap_or_default();
         if !self.is_own_host(host, request.extensions().get()) {
-            let text =
-                "The console answers only under its own address, or a name in its certificate.\n";
+            let text = "The console answers only under its own address, a name in its certificate, \
+                or that of --external-url.\n";
             return (StatusCode::MISDIRECTED_REQUEST, text).into_response();
         }
         if self.is_from_other_site(headers, host) {
@@ -121,14 +139,19 @@ impl Guard {
             name.eq_ignore_ascii_case("localhost") || address.is_some_and(|ip| ip.is_loopback());
         let is_own = address == Some(*local)
             || is_loopback && local.is_loopback()
-            || self.tls.as_ref().is_some_and(|tls| tls.has_name(name));
+            || self.tls.as_ref().is_some_and(|tls| tls.has_name(name))
+            || self
+                .external
+                .as_ref()
+                .is_some_and(|url| url.host.eq_ignore_ascii_case(authority.host()));
         is_own && !host.contains('@')
     }
 
     /// Another site may link to a page, but not load one.
     fn is_from_other_site(&self, headers: &HeaderMap, host: &str) -> bool {
-        value(headers, "origin")
-            .is_some_and(|origin| origin != format!("{}://{host}", self.scheme()))
+        let own = self.external.as_ref().map(|url| url.origin.clone());
+        let own = own.unwrap_or_else(|| format!("{}://{host}", self.scheme()));
+        value(headers, "origin").is_some_and(|origin| origin != own)
             || matches!(value(headers, "sec-fetch-site"), Some("cross-site" | "same-site"))
                 && value(headers, "sec-fetch-dest") != Some("document")
     }
@@ -167,26 +190,33 @@ impl Guard {
             path.starts_with("/clusters/") && path.bytes().all(|byte| byte.is_ascii_graphic())
         };
         let next = Some(form.text("next")).filter(is_own).unwrap_or("/");
+        let target = Redirect::to(&format!("{}{next}", self.base()));
         let session = match session {
             Some(session) => session,
-            None if self.has_session(&head.headers) => return Redirect::to(next).into_response(),
+            None if self.has_session(&head.headers) => return target.into_response(),
             None => {
                 return self
                     .login_page(head.method == Method::POST || head.uri.query().is_some(), next);
             }
         };
         let (name, seconds) = (&self.cookie_name, SESSION_MS / 1000);
-        let secure = if self.tls.is_some() { "; Secure" } else { "" };
+        let secure = if self.is_secure { "; Secure" } else { "" };
+        let path = if self.base().is_empty() { "/" } else { self.base() };
         let cookie = format!(
-            "{name}={}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}",
+            "{name}={}; Path={path}; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}",
             *session
         );
-        ([(header::SET_COOKIE, cookie)], Redirect::to(next)).into_response()
+        ([(header::SET_COOKIE, cookie)], target).into_response()
     }
 
     fn login_page(&self, was_refused: bool, next: &str) -> Response {
-        let page =
-            LoginPage { style: LOGIN_STYLE, has_token: self.login.has_token(), was_refused, next };
+        let page = LoginPage {
+            style: LOGIN_STYLE,
+            base: self.base(),
+            has_token: self.login.has_token(),
+            was_refused,
+            next,
+        };
         (StatusCode::UNAUTHORIZED, Html(page.to_string())).into_response()
     }
 }

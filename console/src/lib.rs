@@ -3,6 +3,7 @@
 //! ```text
 //! accept      server.rs, tls.rs
 //!  └ admit    guard.rs, login.rs      Host, Origin and the session; the headers of every answer
+//!    │          external.rs             the address of a reverse proxy
 //!    └ route  routes.rs, metrics.rs
 //!      └ open cluster.rs              the copy that the path names
 //!        └ show   views/, page.rs     each calls the function of its command
@@ -12,10 +13,12 @@
 
 mod cache;
 mod cluster;
+mod external;
 mod guard;
 mod login;
 mod mask;
 mod metrics;
+mod overview;
 mod page;
 mod pager;
 mod point;
@@ -25,6 +28,8 @@ mod server;
 mod tls;
 mod views;
 
+#[doc(hidden)]
+pub use external::ExternalUrl;
 pub use login::{Login, Token};
 pub use server::{Listen, Server};
 
@@ -84,7 +89,10 @@ pub enum Backups {
 /// What all requests share.
 struct Console {
     settings: Settings,
+    /// What stands before the path of each link.
+    base: String,
     backups: Backups,
+    overviews: overview::Overviews,
     vaults: cluster::Vaults,
     drills: views::drills::Cache,
     indexes: views::browse::IndexCache,
@@ -93,10 +101,10 @@ struct Console {
 }
 
 impl Console {
-    fn new(settings: Settings, backups: Backups) -> Console {
+    fn new(settings: Settings, base: String, backups: Backups) -> Console {
         let turns = Arc::new(Semaphore::new(PAGES_AT_ONCE));
-        let (vaults, drills, indexes, deletions) = Default::default();
-        Console { settings, backups, vaults, drills, indexes, deletions, turns }
+        let (overviews, vaults, drills, indexes, deletions) = Default::default();
+        Console { settings, base, backups, overviews, vaults, drills, indexes, deletions, turns }
     }
 }
 

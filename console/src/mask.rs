@@ -4,13 +4,14 @@
 //! a value. Diffs and summaries are computed after the masking, and a hidden value shows only
 //! whether it is the same as in the other version.
 //!
-//! This file decides how much of a value is hidden, `fields` hides it, and `embedded` recognises
-//! copies of objects in strings.
+//! This file decides how much of a value is hidden, and `fields` hides it. `names` knows the
+//! fields that hold credentials, and `embedded` finds them in texts.
 
 mod embedded;
 mod fields;
 mod history;
 mod lines;
+mod names;
 mod summary;
 #[cfg(test)]
 mod tests;
@@ -154,7 +155,7 @@ impl<'a> Decoded<'a> {
     fn of_text(text: &'a str) -> Self {
         let json = serde_json::from_str(text).unwrap_or_else(|_| Value::from(text));
         let [_, masked] = fields::mask(Rule::Known, [None, Some(&json)]);
-        let is_harmless = masked.as_ref() == Some(&json) && !embedded::may_hold_secret(text);
+        let is_harmless = masked.as_ref() == Some(&json) && embedded::secrets(text).is_empty();
         Decoded { json, plain: is_harmless.then_some(text.as_bytes()), rule: Rule::Known, note: "" }
     }
 }

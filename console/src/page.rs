@@ -8,7 +8,7 @@ use holdfast_restore::readiness::verdict_name;
 use holdfast_restore::text;
 use holdfast_vault::care::{Finding, Report};
 
-use crate::Level;
+use crate::{Console, Level};
 
 /// The answer of a view.
 pub(crate) enum Page {
@@ -29,6 +29,7 @@ struct ErrorCard<'a> {
 #[derive(Template, Default)]
 #[template(path = "frame.html")]
 pub(crate) struct Frame {
+    base: String,
     pub(crate) title: String,
     pub(crate) tabs: Vec<Link>,
     pub(crate) heading: Option<Heading>,
@@ -87,13 +88,14 @@ impl Page {
 }
 
 impl Frame {
-    pub(crate) fn new(title: &str, level: Level, now_ms: i64) -> Frame {
-        let time = jiff::Timestamp::from_millisecond(now_ms).unwrap_or_default();
+    pub(crate) fn new(title: &str, console: &Console, now_ms: i64) -> Frame {
+        let home = format!("{}/", console.base);
         Frame {
+            base: console.base.clone(),
             title: title.to_owned(),
-            tabs: vec![Link { text: "Clusters".into(), href: "/".into(), is_current: false }],
-            shows_names: level == Level::Browse,
-            time: time.strftime("%a %-d %b %Y, %H:%M:%S UTC").to_string(),
+            tabs: vec![Link { text: "Clusters".into(), href: home, is_current: false }],
+            shows_names: console.settings.level == Level::Browse,
+            time: text::time(now_ms),
             ..Frame::default()
         }
     }

@@ -20,6 +20,11 @@ pub(crate) struct Pager {
 }
 
 impl Pager {
+    /// The query of the page that has a row.
+    pub(crate) fn query_for(query: Query, row: usize) -> Query {
+        if row < ROWS { query } else { query.with("page", (row / ROWS + 1).to_string()) }
+    }
+
     /// A page beyond the last one is the last one.
     pub(crate) fn new(query: &Query, total: usize) -> Pager {
         let last = total.div_ceil(ROWS).max(1);

@@ -19,7 +19,7 @@ use crate::cluster::{self, FILE, Request};
 use crate::page::{self, Badge, Frame, Heading, Link, Page};
 use crate::query::Query;
 use crate::views::{VIEWS, View, clusters};
-use crate::{Backups, Console, metrics, now_ms};
+use crate::{Backups, Console, metrics, now_ms, point};
 
 const PAGE_TIMEOUT: Duration = Duration::from_secs(300);
 const STYLE: &str = concat!(
@@ -51,7 +51,7 @@ fn not_found(console: &Console) -> Response {
         "Not found",
         "This console has no such page or cluster.",
     );
-    Frame::new("Not found", console.settings.level, now_ms()).around(page)
+    Frame::new("Not found", console, now_ms()).around(page)
 }
 
 async fn all_metrics(State(console): Shared) -> Response {
@@ -65,12 +65,12 @@ async fn all_metrics(State(console): Shared) -> Response {
 
 async fn all_clusters(State(console): Shared, RawQuery(query): RawQuery) -> Response {
     let Backups::Fleet(fleet) = &console.backups else {
-        return Redirect::to(&format!("/clusters/{FILE}/timeline")).into_response();
+        return Redirect::to(&format!("{}/clusters/{FILE}/timeline", console.base)).into_response();
     };
     let (query, now_ms) = (Query::parse(&query.unwrap_or_default()), now_ms());
-    let mut frame = Frame::new("Clusters", console.settings.level, now_ms);
+    let mut frame = Frame::new("Clusters", &console, now_ms);
     frame.tabs[0].is_current = true;
-    let page = clusters::show(fleet, &console.settings, &query, now_ms);
+    let page = clusters::show(&console, fleet, &query, now_ms);
     frame.around(page.unwrap_or_else(|error| Page::failed(&error)))
 }
 
@@ -79,7 +79,7 @@ async fn one_cluster(
     Path((id, name)): Path<(String, String)>,
     RawQuery(query): RawQuery,
 ) -> Response {
-    let (query, now_ms) = (Query::parse(&query.unwrap_or_default()), now_ms());
+    let (query, now_ms) = (point::with_kept(Query::parse(&query.unwrap_or_default())), now_ms());
     let (heading, found) = match &console.backups {
         Backups::File { name, summary, .. } if id == FILE => {
             (Heading { name: name.clone(), badge: None, detail: summary.clone() }, None)
@@ -94,7 +94,7 @@ async fn one_cluster(
     let views =
         || VIEWS.iter().filter(|view| view.level <= level && (is_vault || view.is_for_files));
     let Some(view) = views().find(|view| view.name == name) else { return not_found(&console) };
-    let mut frame = Frame::new(&format!("{} of {}", view.title, heading.name), level, now_ms);
+    let mut frame = Frame::new(&format!("{} of {}", view.title, heading.name), &console, now_ms);
     frame.heading = Some(heading);
     let care = found.as_ref().and_then(|(line, _)| line.care()).unwrap_or_default();
     frame.care = page::care_texts(&care, level);

@@ -14,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
+use crate::external::ExternalUrl;
 use crate::guard::{self, Guard, LocalAddress};
 use crate::login::{Login, Token};
 use crate::tls::Tls;
@@ -45,9 +46,23 @@ pub struct Server {
 impl Server {
     /// Takes the port, unless that would be unsafe.
     pub async fn bind(listen: Listen) -> anyhow::Result<Server> {
+        Server::bind_behind(listen, None).await
+    }
+
+    /// The same behind a reverse proxy, which may end TLS.
+    #[doc(hidden)]
+    pub async fn bind_behind(
+        listen: Listen,
+        external: Option<ExternalUrl>,
+    ) -> anyhow::Result<Server> {
         let Listen { address, tls, token, metrics_token } = listen;
         ensure!(
-            address.ip().is_loopback() || tls.is_some() && token.is_some(),
+            external.is_none() || token.is_some(),
+            "others can reach the console through --external-url, so it needs --token-file"
+        );
+        let is_secure = external.as_ref().map_or(tls.is_some(), |url| url.is_secure);
+        ensure!(
+            address.ip().is_loopback() || is_secure && token.is_some(),
             "other machines can reach {address}, so it needs --cert-file, --key-file and \
              --token-file. Or leave out --listen, and use an SSH tunnel"
         );
@@ -61,14 +76,22 @@ impl Server {
         let listener =
             listener.with_context(|| format!("cannot listen on {address} (--listen)"))?;
         let address = listener.local_addr()?;
-        let prefix = if tls.is_some() { "__Host-" } else { "" };
+        let prefix = match external.as_ref().is_some_and(|url| !url.base.is_empty()) {
+            _ if !is_secure => "",
+            true => "__Secure-",
+            false => "__Host-",
+        };
         let cookie_name = format!("{prefix}holdfast-{}", address.port());
-        let guard = Guard { login: Arc::new(Login::new(token)), metrics_token, tls, cookie_name };
+        let login = Arc::new(Login::new(token));
+        let guard = Guard { login, metrics_token, tls, external, is_secure, cookie_name };
         Ok(Server { listener, address, guard: Arc::new(guard) })
     }
 
-    /// Its URL without a path.
+    /// Its URL without the last slash.
     pub fn url(&self) -> String {
+        if let Some(external) = &self.guard.external {
+            return external.to_string();
+        }
         match self.address.ip().is_unspecified() {
             true => {
                 format!("{}://NAME-IN-CERTIFICATE:{}", self.guard.scheme(), self.address.port())
@@ -85,7 +108,9 @@ impl Server {
     /// Answers until the future is dropped.
     pub async fn run(self, settings: Settings, backups: Backups) -> Infallible {
         let admit = axum::middleware::from_fn_with_state(self.guard.clone(), guard::admit);
-        let router = routes::router(Console::new(settings, backups)).layer(admit);
+        let routes = routes::router(Console::new(settings, self.guard.base().to_owned(), backups));
+        // The guard may change the path, so it comes before the routing.
+        let router = Router::new().fallback_service(routes).layer(admit);
         let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         loop {
             let place = places.clone().acquire_owned().await;

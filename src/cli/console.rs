@@ -7,7 +7,7 @@ use anyhow::ensure;
 use clap::{Args, ValueEnum};
 use holdfast_agent::snapshot::import::import;
 use holdfast_agent::vaults;
-use holdfast_console::{Backups, Level, Listen, Login, Server, Settings, Token};
+use holdfast_console::{Backups, ExternalUrl, Level, Listen, Login, Server, Settings, Token};
 use holdfast_fleet::OpenVault;
 use holdfast_kube::layout::Layout;
 use holdfast_restore::objects::keys;
@@ -39,10 +39,14 @@ pub(crate) struct ConsoleArguments {
     /// The API server's --etcd-prefix [default: /registry, and those of OpenShift]
     #[arg(long, value_name = "PREFIX")]
     etcd_prefix: Option<String>,
-    /// IP address and port; port 0 takes a free one. Any address but loopback needs --cert-file,
-    /// --key-file and --token-file
+    /// IP address and port; port 0 takes a free one. Any address but loopback needs --token-file,
+    /// and --cert-file or --external-url
     #[arg(long, help_heading = ACCESS, value_name = "IP:PORT", default_value = "127.0.0.1:9980")]
     listen: SocketAddr,
+    /// The address under which a reverse proxy serves the console, such as
+    /// https://ops.example/holdfast/; needs --token-file
+    #[arg(long, help_heading = ACCESS, value_name = "URL")]
+    external_url: Option<ExternalUrl>,
     /// Serve HTTPS with this certificate, and only under its names
     #[arg(long, help_heading = ACCESS, value_name = "FILE", requires = "key_file")]
     cert_file: Option<PathBuf>,
@@ -56,7 +60,7 @@ pub(crate) struct ConsoleArguments {
     #[arg(long, help_heading = ACCESS, value_name = "FILE")]
     metrics_token_file: Option<PathBuf>,
     /// What the pages show: `status` has no keys, objects or their names [default: browse on
-    /// loopback, otherwise status]
+    /// loopback without --external-url, otherwise status]
     #[arg(long, help_heading = ACCESS, value_enum)]
     level: Option<LevelName>,
     /// Show the raw values of keys with this prefix; can be repeated
@@ -79,7 +83,8 @@ pub(crate) fn run(arguments: &ConsoleArguments) -> anyhow::Result<ExitCode> {
     ensure!(allowed.contains(&arguments.refresh), "--refresh must be from 1s to 5m");
     let runtime = runtime()?;
     let result = runtime.block_on(async {
-        let server = Server::bind(arguments.listen()?).await?;
+        let server =
+            Server::bind_behind(arguments.listen()?, arguments.external_url.clone()).await?;
         let (settings, backups) = (arguments.settings()?, arguments.backups().await?);
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
@@ -139,7 +144,9 @@ impl ConsoleArguments {
         Ok(Settings {
             level: match self.level {
                 Some(LevelName::Browse) => Level::Browse,
-                None if self.listen.ip().is_loopback() => Level::Browse,
+                None if self.listen.ip().is_loopback() && self.external_url.is_none() => {
+                    Level::Browse
+                }
                 Some(LevelName::Status) | None => Level::Status,
             },
             shown_prefixes: bytes(&self.show_values),
@@ -174,6 +181,7 @@ mod tests {
     fn other_machines_see_only_health_unless_a_flag_says_otherwise() {
         for (flags, level) in [
             ("--listen [::1]:1", Level::Browse),
+            ("--external-url https://ops.example/", Level::Status),
             ("--listen 0.0.0.0:1", Level::Status),
             ("--listen 0.0.0.0:1 --level browse", Level::Browse),
         ] {

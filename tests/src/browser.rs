@@ -46,6 +46,7 @@ impl Browser {
         };
         let wanted = json!({"capabilities": {"alwaysMatch": {
             "goog:chromeOptions": {"args": flags},
+            "acceptInsecureCerts": true,
             "goog:loggingPrefs": {"browser": "ALL"},
         }}});
         let session = eventually(async || browser.attempt("session", &wanted).await).await;
@@ -83,6 +84,11 @@ impl Browser {
             self.attempt(&format!("element/{}/{action}", id.expect("its id")), &body).await
         })
         .await;
+    }
+
+    /// Puts the reader into a time zone.
+    pub async fn live_in(&self, zone: &str) {
+        self.devtools("Emulation.setTimezoneOverride", json!({"timezoneId": zone})).await;
     }
 
     /// Loads a page.
@@ -129,7 +135,7 @@ impl Browser {
         let permissions = ["clipboardReadWrite", "clipboardSanitizedWrite"];
         self.devtools("Browser.grantPermissions", json!({"permissions": permissions})).await;
         self.evaluate("navigator.clipboard.writeText('')").await;
-        self.keys(&format!("//code[contains(., '{text}')]/../button"), ENTER).await;
+        self.keys(&format!("//code[contains(., '{text}')]/../button[@data-copy]"), ENTER).await;
         eventually(async || {
             let copied = self.evaluate("navigator.clipboard.readText()").await;
             copied

@@ -3,6 +3,7 @@
 mod access;
 mod browser;
 mod crawl;
+mod proxy;
 
 use holdfast_tests::site::Site;
 use std::process::Command;

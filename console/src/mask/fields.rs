@@ -1,9 +1,13 @@
 //! Replaces the hidden fields of two versions of a document. Pure.
 
+use std::collections::HashSet;
+use std::ops::Range;
+
 use holdfast_kube::print::harmless_fields;
 use serde_json::Value;
 
-use super::embedded::{may_hold_secret, names_environment};
+use super::embedded::secrets;
+use super::names::{is_reference, names_credential, names_environment};
 
 /// What stands for a hidden value.
 pub(super) const HIDDEN: &str = "••••••••";
@@ -99,21 +103,96 @@ impl<'a> Node<'a> {
 
     fn without_known(self, own_name: &str) -> Value {
         match self.own {
-            Value::String(text) if may_hold_secret(text) => return self.hidden(),
+            Value::String(text) => return self.without_embedded(text),
             Value::Object(_) if is_secret(self.own) => return self.without_content(&[]),
             Value::Object(_) | Value::Array(_) => {}
             scalar => return scalar.clone(),
         }
         // A JSON patch or a Helm parameter names the variable beside its value.
         let mut targets = ["path", "name"].iter().filter_map(|name| self.own[name].as_str());
-        let sets_variable = targets.any(names_environment);
+        let sets_variable = targets.any(|name| names_environment(name) || names_credential(name));
+        // In selectors, taints and references, `key` is the name of something.
+        let has_plain_key = ["operator", "effect"].iter().any(|name| self.own.get(name).is_some())
+            || ["items", "tolerations"].contains(&own_name)
+            || is_reference(own_name);
+        if self.own.is_array() {
+            return self.without_arguments(own_name);
+        }
         self.map(|name, field| match name {
             "value" if sets_variable => field.hidden(),
             _ if COPIES.iter().any(|part| name.contains(part)) => field.hidden(),
             _ if LABELS.contains(&own_name) && field.own.is_string() => field.without_known(name),
             _ if names_environment(name) => field.without_variables(),
+            "key" if has_plain_key => field.without_known(name),
+            _ if names_credential(name) => field.without_credentials(name),
             _ => field.without_known(name),
         })
+    }
+
+    /// In a list of arguments, a flag names the item after it.
+    fn without_arguments(self, own_name: &str) -> Value {
+        let is_telling = |item: &Value| {
+            item.as_str().is_some_and(|flag| {
+                flag.starts_with('-') && !flag.contains(['=', ' ']) && names_credential(flag)
+            })
+        };
+        let follows_flag = std::cell::Cell::new(false);
+        self.map(|_, item| match follows_flag.replace(is_telling(item.own)) {
+            true if !item.own.as_str().is_some_and(|text| text.starts_with("--")) => item.hidden(),
+            _ => item.without_known(own_name),
+        })
+    }
+
+    /// The value of a field that is named like a credential. A map there may also refer to one.
+    fn without_credentials(self, own_name: &str) -> Value {
+        match self.own {
+            Value::Null | Value::Bool(_) => self.own.clone(),
+            Value::Object(fields) if is_secret(self.own) || fields.is_empty() => {
+                self.without_known(own_name)
+            }
+            _ => self.map(|name, field| {
+                let is_beside_name =
+                    name == "key" && ["name", "path"].iter().any(|own| self.own.get(own).is_some());
+                match is_reference(name) || is_beside_name {
+                    true => field.without_known(name),
+                    false => field.without_credentials(name),
+                }
+            }),
+        }
+    }
+
+    /// A text without the credentials in it.
+    fn without_embedded(self, text: &str) -> Value {
+        let other = self.other.and_then(Value::as_str);
+        let document = |text: &str| {
+            serde_json::from_str::<Value>(text).ok().filter(|own| own.is_object() || own.is_array())
+        };
+        let found = secrets(text);
+        if let Some(own) = document(text) {
+            let masked = Node { own: &own, other: other.and_then(document).as_ref(), ..self }
+                .without_known("");
+            return match masked == own && found.is_empty() {
+                true => text.into(),
+                false if text.trim_end().contains('\n') => format!("{masked:#}").into(),
+                false => masked.to_string().into(),
+            };
+        }
+        if found.first() == Some(&(0..text.len())) {
+            return self.hidden();
+        }
+        let earlier = other.filter(|_| self.is_later && !found.is_empty());
+        let earlier = earlier.map(|text| HashSet::<_>::from_iter(with_names(text, secrets(text))));
+        let (mut shown, mut end) = (String::new(), 0);
+        for (range, part) in found.iter().zip(with_names(text, found.clone())) {
+            let is_changed = earlier.as_ref().is_some_and(|all| !all.contains(&part));
+            shown.extend([
+                &text[end..range.start],
+                HIDDEN,
+                if is_changed { " changed" } else { "" },
+            ]);
+            end = range.end;
+        }
+        (shown + &text[end..]).into()
     }
 
     /// Variables are a list as in a container, a list of `NAME=value`, a map, or one text.
@@ -126,6 +205,15 @@ impl<'a> Node<'a> {
             false => variable.hidden(),
         })
     }
+}
+
+/// Each hidden part with what stands before it in its line, and with its number.
+fn with_names(text: &str, parts: Vec<Range<usize>>) -> impl Iterator<Item = (usize, &str)> {
+    parts.into_iter().enumerate().scan(0, |end, (number, part)| {
+        let line = text[*end..part.start].rfind('\n').map_or(*end, |at| *end + at + 1);
+        *end = part.end;
+        Some((number, &text[line..part.end]))
+    })
 }
 
 /// The item of another list that has the same name or, without a name, the same position.

@@ -39,6 +39,7 @@ fn shown(old: &KeyEntry, new: &KeyEntry) -> String {
 /// What is hidden wherever it stands.
 fn fragments(secret: &str) -> Vec<Value> {
     let gzip = [&b"\x1f\x8b\x08\0\0\0\0\0\0\0"[..], secret.as_bytes()].concat();
+    let encoded = STANDARD.encode(secret);
     vec![
         json!({"containers": [{"env": [{"name": "PASSWORD", "value": secret}]}]}),
         json!({"extraEnvVars": {"name": secret}}),
@@ -50,6 +51,11 @@ fn fragments(secret: &str) -> Vec<Value> {
         json!([{"name": "env.PASSWORD", "value": secret}]),
         json!({"message": format!("invalid: []core.EnvVar{{Name:\"A\", Value:\"{secret}\"}}")}),
         json!({"copy": STANDARD.encode(gzip)}),
+        json!({"DB_PASSWORD": secret, "clientSecret": secret, "plugins": {"key-auth": {"key": secret}}}),
+        json!({"httpHeaders": [{"name": "Authorization", "value": secret}]}),
+        json!({"a": format!("-----BEGIN RSA PRIVATE KEY-----\n{encoded}\n-----END RSA PRIVATE KEY-----")}),
+        json!({"url": format!("postgres://app:{}@db/shop", encoded.replace('=', ""))}),
+        json!({"app.properties": format!("level=1\napi.token = {secret}\n")}),
         of_kind("Secret", json!({"data": {"password": STANDARD.encode(secret)}})),
         of_kind("Secret", json!({"metadata": {"annotations": {"helm.sh/hook": secret}}})),
     ]
@@ -125,8 +131,10 @@ fn harmless_fields_stay_visible() {
     let widget = |replicas: u8| {
         let fields = json!({"metadata": {"labels": {"env": "prod"}}, "replicas": replicas,
             "image": "build-env:1.2", "script": "#!/usr/bin/env bash", "envoy": "proxy",
+            "tolerations": [{"key": "a"}], "topologyKey": "zone", "automountServiceAccountToken": false,
+            "volumes": [{"secret": {"secretName": "tls", "items": [{"key": "a", "path": "b"}]}}],
             "ref": {"kind": "Secret", "name": "tls"},
-            "env": [{"name": "A", "valueFrom": {"secretKeyRef": {"name": "db"}}}],
+            "env": [{"name": "A", "valueFrom": {"secretKeyRef": {"name": "db", "key": "a"}}}],
             "envFrom": [{"secretRef": {"name": "db"}}]});
         entry(WIDGET, &of_kind("Widget", fields))
     };
@@ -134,6 +142,35 @@ fn harmless_fields_stay_visible() {
     assert!(text.starts_with("replicas 6 → 2\n") && !text.contains(fields::HIDDEN), "{text}");
     let text = shown(&entry("/app/a", &r#"{"z":1.10}"#), &entry("/app/a", &r#"{"z":1.20}"#));
     assert!(text.contains("-   \"z\": 1.10\n+   \"z\": 1.20"), "{text}");
+}
+
+#[test]
+fn only_the_credentials_of_a_file_are_hidden() {
+    for (text, expected) in [
+        ("global:\n  external_labels:\n    env: prod\n  key_file: /a\n", None),
+        ("image: example.com/auth/token:1.2\nproxy_pass http://a:80/b;\nuseToken: true\n", None),
+        ("a:\n  password: |\n    X\n\n    X\n  user: b\n", Some("a:\n  password: *\n  user: b\n")),
+        ("env:\n- name: A\n  value: X\nimage: b", Some("env:*\nimage: b")),
+        ("- token: X\n  user: b\r\n", Some("- token: *\n  user: b\r\n")),
+        ("db.password=X\\\nX\r\nuser=b", Some("db.password=*\r\nuser=b")),
+        ("key = \"\"\"\nX\n\"\"\"\nuser = b", Some("key = *\nuser = b")),
+        ("amqp://app:X@X@mq:5672/a", Some("amqp://app:*@mq:5672/a")),
+        ("run --db-password X", Some("run --db-password *")),
+        ("port 1\nrequirepass X", Some("port 1\nrequirepass *")),
+        ("<password>X</password>\n<a>b</a>", Some("<password>*\n<a>b</a>")),
+        (r#"{"apiKey":"X","level":2}"#, Some(r#"{"apiKey":"*","level":2}"#)),
+        (r#"["--token","X","--port","1"]"#, Some(r#"["--token","*","--port","1"]"#)),
+    ] {
+        let [_, masked] = fields::mask(Rule::Known, [None, Some(&text.into())]);
+        let masked = masked.unwrap().as_str().unwrap().replace(fields::HIDDEN, "*");
+        assert_eq!(masked, expected.unwrap_or(text));
+    }
+    let file = |password: &str| entry("/app/a", &format!("token=1\npassword={password}\n"));
+    let text = shown(&file("X"), &file("Y"));
+    assert!(
+        text.contains("password=•••••••• changed") && !text.contains("token=•••••••• changed"),
+        "{text}"
+    );
 }
 
 #[test]

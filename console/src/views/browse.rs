@@ -2,7 +2,7 @@
 //!
 //! | parameters | choose |
 //! |---|---|
-//! | `at`, `from`, `changed` | the state B, a state A to compare it with, only differences |
+//! | `at`, `from`, `changed` | the state, one to compare it with, only differences |
 //! | `ns`, `kind`; or `raw`, `prefix` | objects, or keys |
 //! | `q`, `page` | names that contain these words, and a page of the list |
 //! | `key` | the etcd key that is opened |
@@ -18,14 +18,14 @@ use holdfast_restore::{Origin, text};
 
 use crate::cluster::Request;
 use crate::page::{Link, Page};
-use crate::point::Point;
+use crate::point::{Field, Point};
 use crate::query::Query;
 use detail::Detail;
 use list::List;
 pub(crate) use names::IndexCache;
 use names::Names;
 
-const STATES: [&str; 3] = ["at", "from", "changed"];
+const STATES: [&str; 4] = ["at", "from", "changed", "zone"];
 /// The value of `ns` for objects without a namespace. No namespace can have this name.
 const CLUSTER_WIDE: &str = "-";
 
@@ -35,7 +35,9 @@ struct Browse<'a> {
     query: &'a Query,
     has_times: bool,
     modes: Vec<Link>,
-    /// The letter of each state, and what it is.
+    from: Field,
+    at: Field,
+    /// The label of each state, and what it is.
     states: Vec<(&'static str, String)>,
     warnings: Vec<String>,
     /// `None`: a state cannot be selected or read, which a warning says.
@@ -48,6 +50,8 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
         query: request.query,
         has_times: Origin::of(request.chain()) == Origin::Vault,
         modes: Vec::new(),
+        from: Field::new(request.query, "from", None),
+        at: Field::new(request.query, "at", None),
         states: Vec::new(),
         warnings: Vec::new(),
         list: None,
@@ -83,12 +87,15 @@ impl Browse<'_> {
         let query = self.query;
         let from = match query.text("from").trim() {
             "" => None,
-            word => Some(self.select(request, "A", word).await?),
+            word => Some(self.select(request, "From", word).await?),
         };
-        let at = self.select(request, "B", query.text("at")).await?;
+        let at = self.select(request, "To", query.text("at")).await?;
+        (self.from, self.at) =
+            (Field::new(query, "from", from.as_ref()), Field::new(query, "at", Some(&at)));
         if from.is_none() && query.bytes("changed").is_some() {
-            self.warnings
-                .push("All names are listed: \"Changed only\" needs a moment A.".to_owned());
+            self.warnings.push(
+                "All names are listed: \"Changed only\" needs a moment to compare with.".to_owned(),
+            );
         }
         let names = Names::read(request, from.as_ref(), &at).await?;
         self.warnings.extend_from_slice(names.warnings());
@@ -114,18 +121,19 @@ impl Browse<'_> {
     async fn select(
         &mut self,
         request: &Request<'_>,
-        letter: &'static str,
+        label: &'static str,
         word: &str,
     ) -> anyhow::Result<Point> {
-        let point = Point::select(request.chain(), word, request.now_ms).await;
-        let point = point.map_err(|error| error.context(format!("{letter} cannot be selected")))?;
-        let time = point.time_ms.map(|ms| format!(" of {}", text::time(ms))).unwrap_or_default();
+        let point = request.point(word).await;
+        let point =
+            point.map_err(|error| error.context(format!("\"{label}\" cannot be selected")))?;
+        let time = point.time_ms.map(|ms| format!("{}, ", text::time(ms))).unwrap_or_default();
         let history = match point.selected.is_from_earlier_history(request.chain()) {
             true => ", before the cluster was restored",
             false => "",
         };
-        self.states.push((letter, format!("revision {}{time}{history}", point.revision)));
-        self.warnings.extend(point.selected.warnings().map(|text| format!("{letter}: {text}")));
+        self.states.push((label, format!("{time}revision {}{history}", point.revision)));
+        self.warnings.extend(point.selected.warnings().map(|text| format!("{label}: {text}")));
         Ok(point)
     }
 

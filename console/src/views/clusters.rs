@@ -1,5 +1,6 @@
-//! All clusters, as `holdfast fleet` lists them. The page reads no store.
+//! All clusters, as `holdfast fleet` lists them. The page waits for no store.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use askama::Template;
@@ -7,9 +8,10 @@ use holdfast_fleet::{Fleet, Line, State, headline};
 use holdfast_restore::drill::DrillResult;
 use holdfast_restore::text;
 
+use crate::overview::{self, Overview};
 use crate::page::{Badge, Page, care_texts};
 use crate::query::Query;
-use crate::{Level, Settings};
+use crate::{Console, Level};
 
 /// The longest time between two requests of the browser.
 const RELOAD: Duration = Duration::from_secs(10);
@@ -19,6 +21,8 @@ const MANY: usize = 12;
 #[derive(Template)]
 #[template(path = "clusters.html")]
 struct Clusters<'a> {
+    base: &'a str,
+    shows_names: bool,
     headline: String,
     addresses: String,
     search: Option<&'a str>,
@@ -29,6 +33,7 @@ struct Clusters<'a> {
 struct Row<'a> {
     line: &'a Line,
     badge: Badge,
+    overview: Overview,
     cause: String,
     at_risk: Option<String>,
     is_late: bool,
@@ -38,12 +43,14 @@ struct Row<'a> {
 }
 
 pub(crate) fn show(
-    fleet: &Fleet,
-    settings: &Settings,
+    console: &Arc<Console>,
+    fleet: &Arc<Fleet>,
     query: &Query,
     now_ms: i64,
 ) -> anyhow::Result<Page> {
     let (lines, search) = (fleet.lines(now_ms), query.text("q"));
+    // The page adds `again` when it reloads itself.
+    let (settings, was_opened) = (&console.settings, query.bytes("again").is_none());
     let wanted = search.trim().to_lowercase();
     let matching = lines.iter().filter(|line| {
         [&line.name, &line.address].iter().any(|text| text.to_lowercase().contains(&wanted))
@@ -51,6 +58,7 @@ pub(crate) fn show(
     let rows = matching.map(|line| Row {
         line,
         badge: Badge::of(line),
+        overview: overview::of((console, fleet), line, was_opened),
         cause: match (settings.level, line.care()) {
             (Level::Browse, _) => line.cause(),
             (level, Some(care)) => care_texts(&care, level).into_iter().next().unwrap_or_default(),
@@ -66,12 +74,21 @@ pub(crate) fn show(
         },
         checked: line.checked_ms.map(|checked_ms| text::span(now_ms - checked_ms)),
     });
-    let is_reading = lines.iter().any(|line| line.state == State::Reading);
+    let mut rows = Vec::from_iter(rows);
+    rows.sort_by_key(|row| row.overview.disks_at_risk == 0);
+    let is_reading = lines.iter().any(|line| line.state == State::Reading)
+        || rows.iter().any(|row| row.overview.is_being_read);
+    let disks = match rows.iter().map(|row| row.overview.disks_at_risk).sum() {
+        0 => String::new(),
+        count => format!("{} at risk. ", text::count(count, "disk")),
+    };
     Page::of(&Clusters {
-        headline: headline(&lines),
+        base: &console.base,
+        shows_names: settings.level == Level::Browse,
+        headline: disks + &headline(&lines),
         addresses: fleet.addresses().join(", "),
         search: (lines.len() >= MANY || !search.is_empty()).then_some(search),
-        rows: rows.collect(),
+        rows,
         reload_seconds: if is_reading { 1 } else { settings.refresh.min(RELOAD).as_secs() },
     })
 }

@@ -20,9 +20,9 @@ use crate::cache::Cache;
 use crate::cluster::Request;
 use crate::page::{Link, Page};
 use crate::pager::Pager;
-use crate::point::past_time;
 use crate::query::Query;
-use entries::{Entries, Entry};
+use entries::Entries;
+pub(super) use entries::Entry;
 
 const WINDOWS: [(&str, &str); 4] =
     [("1 hour", "1h"), ("24 hours", "24h"), ("7 days", "7d"), ("All", "all")];
@@ -93,18 +93,35 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
     })
 }
 
+/// The deletions since a time, as this view lists them.
+pub(super) async fn since(request: &Request<'_>, since: &str) -> anyhow::Result<Arc<Kept>> {
+    let points = Points::find(request.chain()).await?;
+    kept(request, &Past::new(request.chain(), &points, None).only_gone(), since).await
+}
+
+impl Kept {
+    /// Newest first, each with the link to its place in the list since that time.
+    pub(super) fn linked(&self, since: &str) -> impl Iterator<Item = (&Entry, String)> {
+        self.entries.shown.iter().enumerate().map(move |(row, entry)| {
+            let query = Pager::query_for(Query::default().with("since", since), row);
+            (entry, format!("deletions{query}#{}", entry.id))
+        })
+    }
+}
+
 async fn kept(request: &Request<'_>, past: &Past<'_>, since: &str) -> anyhow::Result<Arc<Kept>> {
     let since_ms = match duration::parse(since) {
         _ if since == "all" => 0,
         Ok(span) => request.now_ms.saturating_sub(duration::millis(span)),
-        Err(_) => past_time(since, request.now_ms)?,
+        Err(_) => request.clock().past_time(since)?,
     };
     let (query, end) = (request.query, past.end());
     let namespace = Some(query.text("ns").trim()).filter(|name| !name.is_empty());
     let (all, reach) = (query.bytes("all").is_some(), query.text("reach").parse().unwrap_or(0));
     // All windows that begin before the backup share a list. Commands name the newest snapshot.
     let window = (since_ms >= past.breaks.first.served.until_ms).then_some(since);
-    let name = (&request.opened.flags, past.snapshot_of(end), window, namespace, all);
+    let name =
+        (&request.opened.flags, past.snapshot_of(end), window, namespace, all, query.text("zone"));
     let is_fresh = |kept: &Kept| kept.expires > Some(Instant::now()) && kept.end.revision > reach;
     let read = Box::pin(async {
         let (began, filter) =

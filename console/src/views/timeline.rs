@@ -3,13 +3,18 @@
 mod axis;
 mod lane;
 
+use std::time::Duration;
+
 use askama::Template;
 use futures::future::join_all;
+use holdfast_kube::layout::{NAMESPACES, Place};
+use holdfast_restore::objects::state;
 use holdfast_restore::text;
 
+use super::deletions;
 use crate::cluster::Request;
 use crate::page::{Link, Page};
-use crate::point::{Point, past_time};
+use crate::point::{Clock, Field, Point};
 use crate::query::Query;
 use axis::{Axis, DAY_MS, HOUR_MS};
 use lane::{Event, Lane};
@@ -22,6 +27,10 @@ const RANGES: [(&str, &str, i64); 4] = [
     ("all", "All", 0),
 ];
 const MAX_EVENTS: usize = 50;
+/// The deletions that are also listed in words.
+const MAX_LISTED: usize = 3;
+/// The deletions delay the page no longer than this.
+const DELETIONS_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Template)]
 #[template(path = "timeline.html")]
@@ -33,6 +42,9 @@ struct Timeline<'a> {
     axis: Axis,
     lanes: Vec<Lane>,
     cursors: Vec<(&'static str, i64)>,
+    /// Newest first, or why they are not known.
+    deleted: Result<Vec<Deleted>, String>,
+    field: Field,
     events: Vec<Event>,
     older_events: usize,
     choice: Result<Choice, String>,
@@ -44,11 +56,35 @@ struct Choice {
     point: Point,
     summary: String,
     warnings: Vec<String>,
-    /// Each with its purpose.
+    /// Each with its purpose. The first fits the cluster.
     commands: [(&'static str, String); 3],
 }
 
+/// A deletion on the axis.
+struct Deleted {
+    time_ms: i64,
+    summary: String,
+    is_at_risk: bool,
+    href: String,
+}
+
 impl Timeline<'_> {
+    /// The deletions that there is room for, each with its position. A disk at risk is never hidden.
+    fn marks(&self) -> Vec<(String, &Deleted)> {
+        let mut shown = Vec::from_iter(self.deleted.iter().flatten());
+        shown.sort_by_key(|one| (self.axis.slice_of(one.time_ms), !one.is_at_risk));
+        shown.dedup_by_key(|one| self.axis.slice_of(one.time_ms));
+        shown.sort_by_key(|one| one.is_at_risk);
+        shown.into_iter().filter_map(|one| Some((self.axis.x(&one.time_ms)?, one))).collect()
+    }
+
+    /// Those with a disk at risk, and then the newest.
+    fn listed(&self) -> Vec<&Deleted> {
+        let mut all = Vec::from_iter(self.deleted.iter().flatten());
+        all.sort_by_key(|one| !one.is_at_risk);
+        all.into_iter().take(MAX_LISTED).collect()
+    }
+
     /// The query that chooses another moment.
     fn choosing(&self, word: &str) -> Query {
         self.query.clone().with("at", word)
@@ -60,14 +96,14 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
     let copies = request.line.iter().flat_map(|line| line.copies.iter());
     let compared = async {
         query.bytes("from")?;
-        Point::select(request.chain(), query.text("from"), now_ms).await.ok()?.time_ms
+        request.point(query.text("from")).await.ok()?.time_ms
     };
     let (lanes, choice, compared_ms) = futures::join!(
         join_all(copies.map(|copy| Lane::read(request, copy))),
         Choice::of(request),
         compared
     );
-    let typed_ms = |name| typed_time(query.text(name), now_ms);
+    let typed_ms = |name| typed_time(query.text(name), &request.clock());
     let chosen_ms = typed_ms("at").or(choice.as_ref().ok().and_then(|choice| choice.point.time_ms));
     let first_ms = catalogue.entries().map(|entry| entry.moment_ms()).min().unwrap_or(now_ms);
     let fits_a_day = first_ms < now_ms - DAY_MS && chosen_ms > Some(now_ms - DAY_MS);
@@ -82,9 +118,13 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
     let uncovered_ms =
         typed_ms("at").filter(|time_ms| own.is_some_and(|lane| !lane.has_log_at(*time_ms)));
     let next = uncovered_ms.zip(own).and_then(|(time_ms, lane)| lane.snapshot_after(time_ms));
-    let cursors = [("A", typed_ms("from").or(compared_ms)), ("B", chosen_ms)];
+    let cursors = [("From", typed_ms("from").or(compared_ms)), ("To", chosen_ms)];
+    let since = if axis.ends_at(now_ms) { range.0.to_owned() } else { axis.start() };
+    let point = choice.as_ref().ok().map(|choice| &choice.point);
     Page::of(&Timeline {
         query,
+        deleted: deleted(request, &since, &axis).await,
+        field: Field::new(query, "at", point).labelled("Moment"),
         shows_names: request.shows_names(),
         causes: causes(request),
         ranges: Vec::from(RANGES.map(|(word, name, _)| Link {
@@ -106,10 +146,29 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
     })
 }
 
+/// The deletions in the time of the axis, and older ones that endanger a disk.
+async fn deleted(request: &Request<'_>, since: &str, axis: &Axis) -> Result<Vec<Deleted>, String> {
+    if !request.shows_names() || request.line.is_none() {
+        return Ok(Vec::new());
+    }
+    let read =
+        tokio::time::timeout(DELETIONS_TIMEOUT, Box::pin(deletions::since(request, since))).await;
+    let kept = read
+        .map_err(|_| "they take long to read")?
+        .map_err(|error| text::causes(error.as_ref()))?;
+    let all = kept.linked(since).map(|(entry, href)| Deleted {
+        time_ms: entry.began.time_ms.unwrap_or(entry.began.served.until_ms).min(request.now_ms),
+        summary: entry.summary.clone(),
+        is_at_risk: !entry.volumes.is_empty(),
+        href,
+    });
+    Ok(all.filter(|one| one.is_at_risk || axis.x(&one.time_ms).is_some()).collect())
+}
+
 /// `None`: the word names a state in another way.
-fn typed_time(word: &str, now_ms: i64) -> Option<i64> {
+fn typed_time(word: &str, clock: &Clock) -> Option<i64> {
     let is_numbered = word.contains('@') || word.trim().parse::<u64>().is_ok();
-    past_time(word, now_ms).ok().filter(|_| !is_numbered)
+    clock.past_time(word).ok().filter(|_| !is_numbered)
 }
 
 fn causes(request: &Request<'_>) -> Vec<String> {
@@ -128,7 +187,7 @@ fn causes(request: &Request<'_>) -> Vec<String> {
 impl Choice {
     async fn of(request: &Request<'_>) -> anyhow::Result<Choice> {
         let (chain, now_ms) = (request.chain(), request.now_ms);
-        let point = Point::select(chain, request.query.text("at"), now_ms).await?;
+        let point = request.point(request.query.text("at")).await?;
         let command = |words: &[&str], last: &str| {
             let words = words.iter().map(|word| (*word).to_owned()).chain(point.flags());
             format!("{}{last}", request.command(&Vec::from_iter(words)))
@@ -137,7 +196,7 @@ impl Choice {
         let member =
             " --name default --peer-url http://localhost:2380 --data-dir default.etcd --dry-run";
         let is_newest = matches!(request.query.text("at").trim(), "" | "now");
-        let commands = [
+        let mut commands = [
             // A moment would make `recover` discard what the node has beyond the backup.
             match is_newest && request.line.is_some() {
                 true => (
@@ -151,7 +210,7 @@ impl Choice {
                 ),
             },
             (
-                "For any other etcd, this shows the plan of a restore. Put in your member's settings.",
+                "For an etcd without Kubernetes, this shows the plan of a restore. Put in your member's settings.",
                 command(&["restore"], member),
             ),
             (
@@ -159,6 +218,11 @@ impl Choice {
                 command(&["vault", "export", "--to", &file], ""),
             ),
         ];
+        let namespace = Place::new(NAMESPACES, "", "kube-system");
+        // A state that cannot be read must not hide the commands.
+        if let Ok(None) = state::find(chain, &point.selected, &request.reader(), &namespace).await {
+            commands.swap(0, 1);
+        }
         let mut warnings = Vec::from_iter(point.selected.warnings().map(str::to_owned));
         if point.selected.is_from_earlier_history(chain) {
             warnings.push("this state is from an earlier timeline of the cluster".to_owned());
@@ -171,7 +235,7 @@ impl Choice {
                 .extend(newer.map(|own| format!("{address} reaches revision {}", own.revision)));
         }
         let summary = point.time_ms.map(|time_ms| {
-            format!("It is from {}, {} ago.", text::time(time_ms), text::span(now_ms - time_ms))
+            format!("{} ago, at revision {}.", text::span(now_ms - time_ms), point.revision)
         });
         Ok(Choice { summary: summary.unwrap_or_default(), warnings, commands, point })
     }

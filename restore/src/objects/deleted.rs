@@ -1,13 +1,14 @@
 //! The list of deletions of objects, and the commands that undo them.
 
 use holdfast_kube::deletions::{Deletion, Fate, GoneIn, Pause, Timeline, Trace, choice};
-use holdfast_kube::layout::{NAMESPACES, Place};
+use holdfast_kube::layout::{CLAIMS, NAMESPACES, Place, VOLUMES};
 use holdfast_kube::print::{release_title, title, type_name};
 use holdfast_kube::state::Reader;
+use holdfast_vault::log::Writes;
 
 use super::choice::{GUESSED, period_options};
 use super::search::listed;
-use crate::read::past::{Past, Window};
+use crate::read::past::{Past, Wanted, Window};
 use crate::read::point::PointError;
 use crate::support::shell::{shell_line, shell_word};
 use crate::support::text;
@@ -53,6 +54,30 @@ pub enum NoUndelete {
 /// Reads what a list from this time on needs.
 pub async fn read(past: &Past<'_>, reader: &Reader, since_ms: i64) -> Result<Timeline, PointError> {
     past.search(&listed(reader), Window::since(since_ms), |_| true).await
+}
+
+/// The volumes whose disks go with a deletion since `since_ms`, or with one that has not ended.
+/// `None`: no claim, volume or namespace was written since `known_ms`, so the last answer holds.
+#[doc(hidden)]
+pub async fn volumes_at_risk(
+    past: &Past<'_>,
+    reader: &Reader,
+    since_ms: i64,
+    known_ms: Option<i64>,
+) -> Result<Option<Vec<Place>>, PointError> {
+    let wanted = Wanted::objects(&reader.layout, |[folder, ..]| {
+        [CLAIMS, VOLUMES, NAMESPACES].contains(&folder)
+    });
+    let is_unbroken =
+        |ms: &i64| past.breaks.all.iter().all(|one| one.resumes.served.until_ms < *ms);
+    if let Some(known_ms) = known_ms.filter(is_unbroken) {
+        let mut history = past.history(wanted.keys(Writes::All), known_ms);
+        if past.next(&mut history, known_ms).await?.is_none() {
+            return Ok(None);
+        }
+    }
+    let timeline = past.timeline(&wanted, Window::since(since_ms)).await?;
+    Ok(Some(timeline.volumes_at_risk(timeline.traces()).into_iter().cloned().collect()))
 }
 
 impl<'a> Listing<'a> {

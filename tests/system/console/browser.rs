@@ -40,9 +40,10 @@ async fn a_deleted_deployment_is_found_and_brought_back() {
     let lossless = browser.copy("holdfast recover").await;
     assert!(!lossless.contains("--snapshot"), "{lossless}");
     browser.submit("//input[@name='at']", &format!("@{before}")).await;
-    browser.shows(&[&format!("B is revision {before}.")]).await;
+    browser.shows(&[&format!("at revision {before}.")]).await;
     browser.inspect("timeline").await;
     assert!(browser.copy("holdfast recover").await.contains("--snapshot"));
+    browser.click("//summary[.='Other ways']").await;
     run(&mut pasted(&site, &browser.copy("vault export").await));
     let exported =
         format!("holdfast kube get deploy/checkout -n shop -o yaml --file revision-{before}.db");
@@ -107,7 +108,8 @@ async fn empty_failing_and_stale_pages_say_so() {
     browser.follow("vault (").await;
     browser.click("(//*[@class='snapshot'])[last()]").await;
     browser.submit("//input[@name='at' and @value > 0]", "").await;
-    browser.shows(&["Gap in the log after revision 3", "B is revision"]).await;
+    browser.shows(&["Gap in the log after revision 3", "at revision"]).await;
+    browser.shows(&["holdfast restore"]).await;
     browser.inspect("gap").await;
     browser.follow("Timeline").await;
     browser.submit("//input[@name='at']", &format!("@{lacking}")).await;

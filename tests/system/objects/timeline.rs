@@ -270,16 +270,17 @@ async fn a_namespace_that_a_sync_has_created_again_still_shows_its_losses() {
         &["1 of its objects and the old volume of 1 PVC)", "AT RISK: the disk of volume disk"],
     );
     let line = format!("--deletion {began}");
-    assert_has(&timed.plan(&line).await.to_string(), &["Retain. Then", "command again\""]);
-    let named = timed.plan("pvc/data -n n").await.to_string();
-    assert_has(&named, &["run this command again, but add --revision"]);
+    // `kube serve` lets nobody write, so there is no way back. The planner's tests have the advice.
+    let refusal = "had volume disk; keep it, since the old one could not return";
+    for line in [&*line, "pvc/data -n n"] {
+        let plan = timed.plan(line).await.to_string();
+        assert_has(&plan, &[refusal, "Have an administrator run now: kubectl patch pv disk "]);
+    }
 
     timed.at(30, [volume("new")]).await;
     assert!(!out(on_vault(&timed.log.site, "kube deleted").await).contains("AT RISK"));
     timed.at(40, [gone("persistentvolumes/disk")]).await;
     assert_has(&timed.plan(&line).await.to_string(), &["Keep this PVC"]);
-    let retained = timed.plan(&format!("{line} --lost-volumes recreate")).await;
-    assert_has(&retained.to_string(), &["To switch to it"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -62,26 +62,29 @@ impl Detail {
         gaps.extend(obstacles.map(|reason| format!("Changes may be missing: {reason}")));
         let mut history = read.unwrap_or_default();
 
-        let mut revert = None;
+        let (mut revert, moment) = (None, at.label());
         let states = (from.map(|from| &from.selected), &at.selected);
         let (caption, value) = match history.opened.take() {
             Some((revision, diff)) => (format!("The change of revision {revision}"), Some(diff)),
             None => match (mask.read(chain, key, states).await?, history.newest.take()) {
-                (Some(diff), _) if from.is_some() => ("From A (-) to B (+)".to_owned(), Some(diff)),
+                (Some(diff), _) if from.is_some() => {
+                    let earlier = from.map(Point::label).unwrap_or_default();
+                    (format!("From {earlier} (-) to {moment} (+)"), Some(diff))
+                }
                 (Some(value), _) => {
                     revert = query.bytes("at").and_then(|_| revert_command(request, key, at));
-                    ("At B".to_owned(), Some(value))
+                    (format!("At {moment}"), Some(value))
                 }
                 (None, Some((revision, last))) => {
                     let when = if revision > at.revision { "a later" } else { "an earlier" };
                     (
                         format!(
-                            "It does not exist at B. This is {when} version, of revision {revision}."
+                            "It does not exist at {moment}. This is {when} version, of revision {revision}."
                         ),
                         Some(last),
                     )
                 }
-                (None, None) => ("It does not exist at B.".to_owned(), None),
+                (None, None) => (format!("It does not exist at {moment}."), None),
             },
         };
         let place = reader.layout.place(key);
@@ -142,10 +145,10 @@ fn others(query: &Query, from: Option<&Point>) -> Vec<(&'static str, Query)> {
     let one = both.clone().with("from", "").with("changed", "");
     let mut all = Vec::new();
     if let Some(from) = from {
-        all.extend([("A to B", both), ("Whole at A", one.clone().with("at", from.word()))]);
+        all.extend([("Difference", both), ("Whole, before", one.clone().with("at", from.word()))]);
     }
     if from.is_some() || query.bytes("change").is_some() {
-        all.push(("Whole at B", one));
+        all.push((if from.is_some() { "Whole, after" } else { "Whole" }, one));
     }
     all.retain(|(_, other)| other != query);
     all

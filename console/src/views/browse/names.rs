@@ -35,10 +35,10 @@ pub(super) struct Names {
     deleted: Arc<Index>,
 }
 
-/// What B has of a key, beside A.
+/// What the shown state has of a key, beside the one that it is compared with.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// It is the same in A, or there is no A.
+    /// It is the same in both, or nothing is compared.
     Present,
     Added,
     Changed,

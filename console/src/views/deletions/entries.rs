@@ -10,6 +10,8 @@ use holdfast_restore::objects::deleted::{self as objects, Filter, Listing};
 use holdfast_restore::past::{Past, Window};
 use holdfast_restore::revert::deleted as keys;
 use holdfast_restore::{Origin, text};
+use holdfast_vault::access::sha256;
+use holdfast_vault::format::hex;
 
 use crate::cluster::Request;
 use crate::page::Link;
@@ -30,17 +32,19 @@ pub(super) struct Entries {
     pub(super) warnings: BTreeSet<String>,
 }
 
-pub(super) struct Entry {
-    pub(super) began: Mark,
-    pub(super) summary: String,
+pub(in crate::views) struct Entry {
+    /// Its name in links.
+    pub(super) id: String,
+    pub(in crate::views) began: Mark,
+    pub(in crate::views) summary: String,
     /// Its first object, and some more, beginning with those that are still missing.
     pub(super) links: Vec<Link>,
     pub(super) count: usize,
     pub(super) has_claims: bool,
-    /// Whether something was created under one of its names since.
-    pub(super) has_successor: bool,
+    /// Whether another object has taken one of its names.
+    pub(super) is_replaced: bool,
     /// The volumes whose disks are at risk, each with the command that saves it if it needs one.
-    pub(super) volumes: Vec<(String, Option<String>)>,
+    pub(in crate::views) volumes: Vec<(String, Option<String>)>,
     /// The command that undoes it, or why there is none.
     pub(super) undo: Result<String, String>,
     /// If it ends a run of deletions: their number, and the command that undoes them all.
@@ -171,12 +175,18 @@ impl Entry {
             }
         };
         Entry {
+            id: format!("at-{}-{}", deletion.began().revision, hex(&sha256(&traces[0].key)[..4])),
             began: deletion.began(),
             summary: String::new(),
             links: traces.into_iter().take(MAX_NAMED).map(link).collect(),
             count: deletion.traces().count(),
             has_claims: deletion.traces().any(|trace| trace.place.folder == CLAIMS),
-            has_successor,
+            is_replaced: deletion.traces().any(|trace| {
+                trace.exists
+                    && (trace.fate() == Fate::Replaced
+                        || trace.is_unreadable()
+                        || trace.place.folder.is_empty())
+            }),
             volumes: Vec::new(),
             undo: undo.and_then(|command| match command.len() <= MAX_COMMAND_BYTES {
                 true => Ok(command),

@@ -48,6 +48,14 @@ impl Axis {
         Axis { first_ms: last_ms - length_ms, last_ms }
     }
 
+    pub(super) fn ends_at(&self, time_ms: i64) -> bool {
+        self.last_ms == time_ms
+    }
+
+    pub(super) fn start(&self) -> String {
+        text::time(self.first_ms)
+    }
+
     fn length_ms(&self) -> i64 {
         self.last_ms - self.first_ms
     }
@@ -86,8 +94,8 @@ impl Axis {
         slices.collect()
     }
 
-    /// The position and the label of each tick.
-    pub(super) fn ticks(&self) -> Vec<(String, String)> {
+    /// The position, the time and the label of each tick.
+    pub(super) fn ticks(&self) -> Vec<(String, i64, String)> {
         let (least_ms, margin_ms) = (self.length_ms() / MAX_TICKS, self.length_ms() / 30);
         let step_ms = STEPS_MS.into_iter().find(|step_ms| *step_ms >= least_ms);
         let step_ms = step_ms.unwrap_or((least_ms / DAY_MS + 1) * DAY_MS);
@@ -101,6 +109,7 @@ impl Axis {
             };
             Some((
                 self.x(&time_ms)?,
+                time_ms,
                 Timestamp::from_millisecond(time_ms).ok()?.strftime(format).to_string(),
             ))
         });

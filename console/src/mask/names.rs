@@ -1,0 +1,56 @@
+//! The names of the fields whose values are hidden. Pure.
+
+const ENVIRONMENT: [&str; 5] = ["env", "envs", "envvar", "envvars", "environment"];
+/// How a word for a credential ends, in the singular.
+const CREDENTIALS: [&str; 10] = [
+    "password",
+    "passwd",
+    "passphrase",
+    "pwd",
+    "pass",
+    "secret",
+    "token",
+    "key",
+    "credential",
+    "authorization",
+];
+/// A name that ends with one of these words tells about a credential, and does not hold it.
+const REFERENCES: &str = "name namespace ref file path dir directory url endpoint type kind id size \
+    length ttl second expiration audience enabled policy mode usage algorithm selector";
+/// Words that only look like one for a credential, or make a key a harmless one.
+const HARMLESS: [&str; 6] = ["public", "topology", "label", "bypass", "proxy_pass", "fastcgi_pass"];
+
+/// The words of `extraEnvVars`, `DB_PASSWORD` or `/spec/env/0`, in lower case.
+fn words(name: &str) -> impl Iterator<Item = String> {
+    let is_one_word = |a: &u8, b: &u8| {
+        a.is_ascii_alphabetic() && b.is_ascii_lowercase()
+            || a.is_ascii_uppercase() && b.is_ascii_uppercase()
+    };
+    let all = name.as_bytes().chunk_by(is_one_word).filter(|word| word[0].is_ascii_alphabetic());
+    all.map(|word| String::from_utf8_lossy(word).to_lowercase())
+}
+
+pub(super) fn names_environment(name: &str) -> bool {
+    words(name).any(|word| ENVIRONMENT.contains(&word.as_str()))
+}
+
+fn ends_with(word: &str, ending: &str) -> bool {
+    word.ends_with(ending) || word.strip_suffix('s').is_some_and(|word| word.ends_with(ending))
+}
+
+/// Whether it names something that belongs to a credential, such as `secretName`.
+pub(super) fn is_reference(name: &str) -> bool {
+    let last = words(name).last().unwrap_or_default();
+    REFERENCES
+        .split_whitespace()
+        .any(|known| last == known || last.strip_suffix('s') == Some(known))
+}
+
+pub(super) fn names_credential(name: &str) -> bool {
+    let (all, lower) = (Vec::from_iter(words(name)), name.to_lowercase());
+    let has =
+        |endings: &[&str]| all.iter().any(|word| endings.iter().any(|end| ends_with(word, end)));
+    let is_harmless =
+        HARMLESS.iter().any(|word| lower.contains(word)) && !has(&["password", "secret", "token"]);
+    has(&CREDENTIALS) && !is_reference(name) && !is_harmless
+}
