@@ -40,6 +40,8 @@ pub(crate) struct Overview {
     /// When the last reading began, and the time of the verdict then.
     read_ms: i64,
     checked_ms: Option<i64>,
+    /// The list was opened since that reading began.
+    is_wanted: bool,
     /// The time of the newest state that the disks are known for.
     known_ms: Option<i64>,
     /// The day and the last drill that `days` were read with.
@@ -65,8 +67,9 @@ pub(crate) fn of(
     let mut all = lock(&console.overviews.all);
     let own = all.entry(cluster).or_default();
     let is_old = !(0..millis(console.settings.refresh)).contains(&(now_ms() - own.read_ms));
-    if !own.is_being_read && (own.checked_ms != line.checked_ms || was_opened && is_old) {
-        own.is_being_read = true;
+    own.is_wanted |= was_opened;
+    if !own.is_being_read && (own.checked_ms != line.checked_ms || own.is_wanted && is_old) {
+        (own.is_being_read, own.is_wanted) = (true, false);
         tokio::spawn(renew(console.clone(), fleet.clone(), (cluster, line.clone()), own.clone()));
     }
     own.clone()
@@ -94,7 +97,9 @@ async fn renew(
     };
     let failed = |_| Overview { error: Some("internal error".to_owned()), ..last };
     let next = tokio::task::spawn_blocking(work).await.unwrap_or_else(failed);
-    lock(&console.overviews.all).insert(cluster, next);
+    let mut all = lock(&console.overviews.all);
+    let own = all.entry(cluster).or_default();
+    *own = Overview { is_wanted: own.is_wanted, ..next };
 }
 
 impl Overview {

@@ -30,7 +30,8 @@ pub use kinds::{
     REPLACED, is_container, is_going, is_inside, is_short_lived, recorded_release, recorded_version,
 };
 pub(crate) use kinds::{
-    destroyed_with, is_finished_pod, is_release_record, is_scaled_down_pod, release_of,
+    destroyed_with, has_manual_addresses, is_finished_pod, is_release_record, is_scaled_down_pod,
+    release_of,
 };
 pub use losses::Holders;
 pub use mark::{Distance, Mark, Pause, Period};

@@ -91,7 +91,7 @@ pub(crate) fn is_finished_pod(object: &Object) -> bool {
 }
 
 /// The controller of Endpoints leaves no owner, but names a pod beside each address.
-pub(super) fn has_manual_addresses(object: &Object) -> bool {
+pub(crate) fn has_manual_addresses(object: &Object) -> bool {
     let has_no_pod = |subset: &Value| {
         let lists = [&subset["addresses"], &subset["notReadyAddresses"]];
         lists.into_iter().filter_map(Value::as_array).flatten().any(|it| it["targetRef"].is_null())

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::kinds::{is_inside, recorded_version};
 use super::mark::Mark;
-use super::trace::{GoneIn, Trace, Version};
+use super::trace::{Fate, GoneIn, Trace, Version};
 use crate::layout::Place;
 
 /// Where one state of the backup does not lead to the next: a gap in the log, or a restore.
@@ -128,6 +128,41 @@ impl Timeline {
         traces.sort_unstable_by(|a, b| (a.began, &a.key).cmp(&(b.began, &b.key)));
         timeline.traces = traces;
         timeline
+    }
+
+    /// The keys whose newest objects differ from deleted ones, each with the places of those traces.
+    #[doc(hidden)]
+    pub fn replaced_keys(&self) -> BTreeMap<Box<[u8]>, Vec<usize>> {
+        let mut keys = BTreeMap::<_, Vec<_>>::new();
+        for (at, trace) in self.traces.iter().enumerate() {
+            if trace.fate() == Fate::Replaced && !trace.lacks_volume {
+                keys.entry(trace.key.clone()).or_default().push(at);
+            }
+        }
+        keys
+    }
+
+    /// Takes the first version of such a key. An object that was created with the old content, and
+    /// edited later, is no replacement. One that only got it for a while is.
+    #[doc(hidden)]
+    pub fn note_creation(&mut self, traces: &[usize], version: &Version) {
+        for at in traces {
+            let Some(trace) = self.traces.get_mut(*at) else { continue };
+            let newest = self.newest.get(&trace.key).and_then(|own| own.relations.as_ref());
+            let old = trace.version.as_mut().and_then(|own| own.relations.as_mut());
+            if let Some(((old, earlier), newest)) = old.zip(version.relations.as_ref()).zip(newest)
+                && (&earlier.uid, earlier.essence) == (&newest.uid, old.essence)
+            {
+                (old.is_replaced, old.restored_as) = (false, Some(newest.uid.clone()));
+            }
+        }
+    }
+
+    /// The UIDs of those objects, each after that of the deleted one.
+    #[doc(hidden)]
+    pub fn restored(&self) -> impl Iterator<Item = (String, String)> {
+        let all = self.traces.iter().map(Trace::relations);
+        all.filter_map(|own| Some((own.uid.clone(), own.restored_as.clone()?)))
     }
 
     /// The deletions that no restore has undone, in the order of their beginnings.

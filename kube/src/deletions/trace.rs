@@ -64,6 +64,8 @@ pub struct Relations {
     pub(super) essence: Option<u64>,
     /// The newest state has its name with another UID and other content.
     pub(super) is_replaced: bool,
+    /// The UID of that other object, if it was created with this one's content.
+    pub(super) restored_as: Option<String>,
     /// Its labels.
     pub labels: Value,
 }
@@ -178,6 +180,7 @@ impl Relations {
             claim_uid: object.text("/spec/claimRef/uid").to_owned(),
             essence: essence(object).as_ref().map(digest),
             is_replaced: false,
+            restored_as: None,
             labels: object.json["metadata"]["labels"].clone(),
         }
     }

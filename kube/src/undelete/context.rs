@@ -2,12 +2,13 @@
 //! each attempt to write decide by these same functions. Pure.
 
 use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
 
 use super::overwrite::Untouched;
 use super::plan::{Action, ORPHANED, Step};
 use super::present::{Present, is_current};
 use super::{LostVolumes, Options};
-use crate::layout::{ACCOUNTS, Place};
+use crate::layout::{ACCOUNTS, Place, VOLUMES};
 use crate::revert::Controllers;
 use crate::{Object, State};
 
@@ -23,6 +24,9 @@ pub struct Request<'a> {
     /// The state is from just before deletions, so each object of the plan is wanted as it was.
     /// Otherwise only a named one is missed if another has replaced it.
     pub undoes_deletions: bool,
+    /// The UIDs of deleted objects and of their successors that were created with their content,
+    /// and edited since.
+    pub restored: HashSet<(String, String)>,
     /// Makes it a revert: the one root gets this content, and nothing is created.
     pub reverts_to: Option<Object>,
 }
@@ -33,6 +37,7 @@ pub(super) struct Context<'a> {
     pub(super) options: Options,
     pub(super) newest: Option<&'a State>,
     pub(super) undoes_deletions: bool,
+    pub(super) restored: Arc<HashSet<(String, String)>>,
     pub(super) reverts_to: Option<Object>,
     /// What `--overwrite` is meant for.
     pub(super) meant: BTreeSet<Place>,
@@ -44,13 +49,14 @@ pub(super) struct Context<'a> {
 
 impl<'a> Context<'a> {
     pub(super) fn new(state: &'a State, request: Request<'a>, meant: BTreeSet<Place>) -> Self {
-        let Request { options, newest, undoes_deletions, reverts_to } = request;
+        let Request { options, newest, undoes_deletions, restored, reverts_to } = request;
         let (lost, new_namespaces) = Default::default();
         Context {
             state,
             options,
             newest,
             undoes_deletions,
+            restored: restored.into(),
             reverts_to,
             meant,
             lost,
@@ -87,7 +93,7 @@ impl<'a> Context<'a> {
 
     /// Whether the backup is known to have the content of an object in the cluster.
     pub(super) fn is_saved(&self, place: &Place, live: &Object) -> bool {
-        let Some(newest) = self.newest.filter(|_| self.options.overwrite) else { return false };
+        let Some(newest) = self.newest else { return false };
         let stored =
             newest.get(place).map(|own| newest.view(&newest.resource(own.folder), None)(&own));
         stored.and_then(Result::ok).is_some_and(|stored| {
@@ -151,8 +157,10 @@ impl<'a> Context<'a> {
 
     /// Why an object that is kept is not the one that the operator has asked for.
     pub(super) fn replacement(&self, step: &Step, live: &Present) -> Option<String> {
-        (live.is_replacement && (self.undoes_deletions || self.is_named(step))).then(|| {
-            format!("it is another object, and differs in {}", live.differences.join(", "))
-        })
+        let is_accepted = step.place.folder == VOLUMES && self.accepts_empty_volumes();
+        (live.is_replacement && !is_accepted && (self.undoes_deletions || self.is_named(step)))
+            .then(|| {
+                format!("it is another object, and differs in {}", live.differences.join(", "))
+            })
     }
 }

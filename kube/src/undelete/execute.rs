@@ -172,7 +172,7 @@ impl Plan<'_> {
         let (Some(setback), place) = (&progress.setback, &step.place) else { return };
         missing.places.insert(place);
         // It lacks something of its own, and no other workload depends on it.
-        if !step.lacks.is_empty() {
+        if step.lacks.is_some() {
             return;
         }
         if step.stage <= Stage::ReplicaSet || step.stage == Stage::OperatorReplicaSet {

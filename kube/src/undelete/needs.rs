@@ -3,13 +3,14 @@
 //!
 //! What is in the plan is not judged here: a workload waits for that when the plan is carried out.
 
+use std::cell::OnceCell;
 use std::collections::HashMap;
 
 use super::live::{Live, Lookup};
 use super::plan::{Action, Step};
 use super::planner::Planner;
 use super::rules::MADE;
-use super::storage::volume_of;
+use super::storage::volumes::Reservations;
 use super::workloads::{self, Need, Use};
 use crate::layout::{CLAIMS, Place};
 use crate::print::title;
@@ -24,51 +25,63 @@ struct Lack {
     text: String,
     /// Whether the operator must decide. Otherwise the workload had to do without it before.
     is_refusal: bool,
+    /// Otherwise it may well exist, and an undelete could not read it either.
+    is_certain: bool,
     /// The flag that accepts it, unless that is given.
     flag: Option<&'static str>,
 }
 
+/// What the workloads of one plan are judged by.
+struct Facts<'p> {
+    live: &'p Live,
+    planned: HashMap<&'p Place, &'p Step>,
+    reserved: OnceCell<Reservations>,
+}
+
 impl Planner<'_> {
     pub(super) fn check_needs(&mut self, live: &Live) {
-        let planned = self.steps.iter().map(|step| (&step.place, step));
-        let planned = HashMap::<_, _>::from_iter(planned);
-        let lacks =
-            Vec::from_iter(self.steps.iter().map(|step| self.lacks_of(step, &planned, live)));
+        let planned = self.steps.iter().map(|step| (&step.place, step)).collect();
+        let facts = Facts { live, planned, reserved: OnceCell::new() };
+        let lacks = Vec::from_iter(self.steps.iter().map(|step| self.lacks_of(step, &facts)));
         for (step, lacks) in self.steps.iter_mut().zip(lacks) {
-            let (refused, others): (Vec<_>, Vec<_>) =
+            let (mut refused, others): (Vec<_>, Vec<_>) =
                 lacks.into_iter().partition(|lack| lack.is_refusal && lack.flag.is_some());
+            refused.sort_by_key(|lack| !lack.is_certain);
             let words = |lack: &Lack| format!("{} {}", title(&lack.place), lack.text);
-            if let Some(flag) = refused.first().and_then(|lack| lack.flag) {
+            if let Some(Lack { flag: Some(flag), is_certain, .. }) = refused.first() {
                 let named = Vec::from_iter(refused.iter().take(MAX_NAMED).map(words)).join("; ");
-                step.action =
-                    Action::Blocked(format!("{named}; undelete that first, or give {flag}"));
-                step.lacks = refused.into_iter().map(|lack| lack.place).collect();
+                step.action = Action::Blocked(match is_certain {
+                    true => format!("{named}; undelete or create that first, or give {flag}"),
+                    false => format!("{named}; if you know that it exists, give {flag}"),
+                });
+                let certain = refused.into_iter().filter(|lack| lack.is_certain);
+                step.lacks = Some(certain.map(|lack| lack.place).collect());
                 continue;
             }
             for lack in others.iter().take(MAX_NAMED) {
-                let note = format!("its pods start WITHOUT what they use: {}", words(lack));
+                let note = format!("its pods may start WITHOUT what they use: {}", words(lack));
                 step.notes.extend((!step.notes.contains(&note)).then_some(note));
             }
         }
     }
 
-    fn lacks_of(&self, step: &Step, planned: &HashMap<&Place, &Step>, live: &Live) -> Vec<Lack> {
+    fn lacks_of(&self, step: &Step, facts: &Facts<'_>) -> Vec<Lack> {
         let old = step.starts_pods().then(|| self.context.old(step).ok()).flatten();
         let needs = old.filter(workloads::starts_pods).map(|old| workloads::needs(&old));
-        let is_outside = |need: &Need| match planned.get(&need.place) {
-            Some(other) if other.action == Action::Skip(MADE) || other.is_excluded() => false,
-            Some(other) if other.kept().is_some() => need.place.folder == CLAIMS,
-            Some(other) => matches!(other.action, Action::Skip(_)),
-            None => true,
-        };
-        let needs = needs.into_iter().flatten().filter(is_outside);
-        needs.filter_map(|need| self.lack(step, need, live)).collect()
+        needs.into_iter().flatten().filter_map(|need| self.lack(step, need, facts)).collect()
     }
 
-    fn lack(&self, step: &Step, Need { place, usage }: Need, live: &Live) -> Option<Lack> {
-        let (context, entry) = (&self.context, self.context.state.get(&place));
+    fn lack(&self, step: &Step, Need { place, usage }: Need, facts: &Facts<'_>) -> Option<Lack> {
+        let (context, is_claim) = (&self.context, place.folder == CLAIMS);
+        let is_excluded = match facts.planned.get(&place) {
+            Some(other) if other.action == Action::Skip(MADE) => return None,
+            Some(other) if matches!(other.action, Action::Skip(_)) => other.is_excluded(),
+            Some(other) if other.kept().is_none() || !is_claim => return None,
+            _ => false,
+        };
+        let entry = context.state.get(&place);
         let had_it = entry.is_some_and(|own| !own.metadata().is_ok_and(|own| own.is_terminating()));
-        let is_refusal = had_it
+        let mut is_refusal = had_it
             || match usage {
                 Use::StartedClaim => true,
                 // The pods that run would make way for ones that cannot start.
@@ -79,25 +92,31 @@ impl Planner<'_> {
         let is_mounted =
             running.and_then(|own| own.claims.as_ref()).is_some_and(|all| all.contains(&place));
         let mut is_of_files = matches!(usage, Use::StartedClaim | Use::NewClaim);
-        let text = match live.object(&place) {
+        let lookup = facts.live.object(&place);
+        let text = match lookup {
             Lookup::Found(present) if !present.is_terminating() => {
-                let volume = volume_of(&entry.filter(|_| place.folder == CLAIMS)?.object().ok()?)?;
-                if is_mounted || volume_of(present).as_ref() == Some(&volume) {
-                    return None;
-                }
-                is_of_files = true;
-                format!("is another PVC, which does not have its volume {}", volume.name)
+                let reserved = || facts.reserved.get_or_init(|| self.reserved_volumes());
+                let claim = Some((&place, present)).filter(|_| is_claim && !is_mounted)?;
+                let volume = self.lost_volume(claim, reserved, facts.live)?;
+                (is_of_files, is_refusal) = (true, true);
+                format!(
+                    "is another PVC, which does not have the disk of its volume {}",
+                    volume.name
+                )
             }
+            // The exclusion has said what that means.
+            _ if is_excluded => return None,
             Lookup::Found(_) => "is being deleted".to_owned(),
             Lookup::Absent => "is gone and not in this plan".to_owned(),
             Lookup::Unreadable(_) if !is_refusal => return None,
-            Lookup::Unreadable(why) => format!("may be gone ({why})"),
+            Lookup::Unreadable(why) => format!("cannot be read ({why})"),
         };
+        let is_certain = !matches!(lookup, Lookup::Unreadable(_));
         let flag = match is_of_files && context.reverts_to.is_none() {
             true => (!context.accepts_empty_volumes()).then_some("--lost-volumes empty"),
             false => (!context.options.keep_going).then_some("--keep-going"),
         };
-        Some(Lack { place, text, is_refusal, flag })
+        Some(Lack { place, text, is_refusal, is_certain, flag })
     }
 }
 

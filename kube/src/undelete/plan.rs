@@ -8,7 +8,6 @@ use super::Options;
 use super::cluster::{collection, member};
 use super::context::{Context, Request};
 use super::live::{self, Live};
-use super::overwrite::Untouched;
 use super::planner::Planner;
 use super::present::Present;
 use super::rules::Stage;
@@ -70,8 +69,8 @@ pub struct Step {
     pub(super) serves_webhook: bool,
     /// The pods that must exist before it.
     pub(super) needs: Vec<Place>,
-    /// What its pods need and the cluster lacks, if it is blocked for that.
-    pub(super) lacks: Vec<Place>,
+    /// Set if it is blocked for what its pods need: what the cluster is known to lack.
+    pub(super) lacks: Option<Vec<Place>>,
     /// What the operator must do so that the old object goes.
     pub(super) advice: Option<String>,
     /// For a VolumeSnapshot: the content that is created with it.
@@ -232,7 +231,7 @@ impl<'a> Plan<'a> {
     /// Those of them that get their old content if they are named with `--overwrite`.
     #[doc(hidden)]
     pub fn replaced(&self) -> impl Iterator<Item = &Place> {
-        let is_mendable = |live: &Present| !matches!(live.untouched, Some(Untouched::Exempt(_)));
+        let is_mendable = |live: &Present| live.untouched.is_none();
         let replaced = self.steps.iter().filter(|step| step.shortfall.is_some());
         replaced.filter(move |step| step.kept().is_some_and(is_mendable)).map(|step| &step.place)
     }
@@ -240,6 +239,6 @@ impl<'a> Plan<'a> {
     /// What must be undeleted before the blocked workloads can start.
     #[doc(hidden)]
     pub fn lacking(&self) -> BTreeSet<&Place> {
-        self.steps.iter().flat_map(|step| &step.lacks).collect()
+        self.steps.iter().flat_map(|step| step.lacks.iter().flatten()).collect()
     }
 }

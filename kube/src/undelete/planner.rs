@@ -199,7 +199,7 @@ impl<'a> Planner<'a> {
             loses_network: false,
             serves_webhook: false,
             needs: Vec::new(),
-            lacks: Vec::new(),
+            lacks: None,
             advice: None,
             content: None,
         };
@@ -324,24 +324,37 @@ impl<'a> Planner<'a> {
         if present.differences.is_empty() {
             return;
         }
-        match self.context.reason_not_to_overwrite(step, present) {
-            reason if !self.context.options.overwrite => {
-                let hint = "--overwrite gives it its old content";
-                step.notes.extend(reason.is_none().then(|| hint.to_owned()));
+        let obstacle = match (
+            self.context.reason_not_to_overwrite(step, present),
+            self.context.options.overwrite,
+        ) {
+            (None, false) => {
+                return step.notes.push("--overwrite gives it its old content".to_owned());
             }
-            None => step.notes.push("it gets its old content".to_owned()),
-            Some(Untouched::Exempt(reason)) => step.notes.push(reason.to_owned()),
-            Some(Untouched::Refused(reason)) => step.action = Action::Blocked(reason.to_owned()),
-            Some(Untouched::Fixed(reason)) => {
-                let advice = match self.obstacle_to_switch(step, live) {
-                    Some(obstacle) => obstacle,
-                    None if self.context.newest.is_some() && !present.is_saved => {
-                        "the backup lacks its present version; run `holdfast backup` first".into()
+            (None, true) => return step.notes.push("it gets its old content".to_owned()),
+            (Some(Untouched::Exempt(reason)), true) => return step.notes.push(reason.to_owned()),
+            (Some(Untouched::Exempt(_)), false) => return,
+            (_, false) if step.shortfall.is_none() => return,
+            (Some(Untouched::Refused(reason)), _) => reason.to_owned(),
+            (Some(Untouched::Fixed(reason)), _) => {
+                let advice = self.obstacle_to_switch(step, live).unwrap_or_else(|| {
+                    match self.context.newest {
+                        Some(_) if !present.is_saved => {
+                            "the backup lacks its present version; run `holdfast backup` first"
+                                .into()
+                        }
+                        None if !self.context.options.overwrite => {
+                            "--overwrite says how to switch".into()
+                        }
+                        _ => format!("delete it, and {}", self.repetition()),
                     }
-                    None => format!("delete it, and {}", self.repetition()),
-                };
-                step.action = Action::Blocked(format!("{reason}; {advice}"));
+                });
+                format!("{reason}; {advice}")
             }
+        };
+        match self.context.options.overwrite {
+            true => step.action = Action::Blocked(obstacle),
+            false => step.notes.push(obstacle),
         }
     }
 

@@ -2,14 +2,15 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::context::Context;
 use super::fields::{self, content, differing};
 use super::overwrite::{Untouched, reason_not_to_overwrite};
-use super::storage::{snapshots, volume_of};
+use super::storage::{snapshots, volume_of, volumes};
 use super::{MANAGER, has_manager, helm, is_unfinished, rules, workloads};
 use crate::Object;
+use crate::deletions::has_manual_addresses;
 use crate::layout::{CLAIMS, Place};
 use crate::revert::Controllers;
 
@@ -71,7 +72,9 @@ impl Present {
             let all = workloads::needs(live).into_iter().map(|need| need.place);
             all.filter(|place| place.folder == CLAIMS && workloads::starts_pods(live)).collect()
         };
-        let essences = essence(old).zip(essence(live)).filter(|_| is_other);
+        let essences = essence(old).zip(essence(live)).filter(|_| {
+            is_other && !context.restored.contains(&(old.uid().to_owned(), live.uid().to_owned()))
+        });
         Present {
             differences: fields::differences(old, live),
             is_replacement: essences.is_some_and(|(old, new)| !differing(&old, &new).is_empty()),
@@ -114,9 +117,21 @@ pub(crate) fn digest(value: &Value) -> u64 {
 /// the cluster allocates or counts. `None`: any object of its name counts, or its volume decides.
 pub(crate) fn essence(object: &Object) -> Option<Value> {
     let mut own = match object.built_in_kind() {
-        "PersistentVolume" | "PersistentVolumeClaim" | "Pod" | "Job" => return None,
-        "Endpoints" | "EndpointSlice" | "ControllerRevision" => return None,
-        "ReplicaSet" if object.controller().is_some() => return None,
+        "PersistentVolume" => return Some(volumes::disk(object)),
+        "PersistentVolumeClaim" | "ControllerRevision" => return None,
+        "Pod" | "Job" | "ReplicaSet" | "EndpointSlice" if object.controller().is_some() => {
+            return None;
+        }
+        "Endpoints" if !object.list("/subsets").is_empty() && !has_manual_addresses(object) => {
+            return None;
+        }
+        "Endpoints" => return Some(object.json["subsets"].clone()),
+        // Admission and the scheduler change much else.
+        "Pod" | "Job" => {
+            let containers = workloads::items(&workloads::pod_spec(object)?["containers"]);
+            let program = |own: &Value| json!([own["image"], own["command"], own["args"]]);
+            return Some(containers.map(program).collect());
+        }
         "" if snapshots::is_snapshot_or_content(object) => {
             return snapshots::is_taken_anew(object).then(|| object.uid().into());
         }

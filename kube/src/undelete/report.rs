@@ -190,7 +190,7 @@ impl fmt::Display for Plan<'_> {
             f.write_str(" -v lists every object.")?;
         }
         let holds_back =
-            |step: &Step| matches!(step.action, Action::Blocked(_)) && step.lacks.is_empty();
+            |step: &Step| matches!(step.action, Action::Blocked(_)) && step.lacks.is_none();
         if self.steps.iter().any(holds_back) && !self.context.options.keep_going {
             write!(
                 f,

@@ -308,7 +308,11 @@ fn each_kind_of_loss_has_its_words() {
             web.0,
             "shop/conf is gone and not in this plan",
         ),
-        (hiding("configmaps/conf", after(&[web])), web.0, "shop/conf may be gone (forbidden)"),
+        (
+            hiding("configmaps/conf", after(&[web])),
+            web.0,
+            "shop/conf cannot be read (forbidden); if you know",
+        ),
         (after(&[web, (claim, Replaced)]), web.0, "or give --lost-volumes empty"),
         (
             after(&[("secrets/login", Replaced)]),
@@ -334,6 +338,48 @@ fn each_kind_of_loss_has_its_words() {
     let lacking = after(&[web, ("configmaps/conf", Deleted)]);
     let said = lacking.says(&backup, web.0, |options| options.keep_going = true);
     assert!(said.starts_with("web Create") && said.contains("WITHOUT"), "{said}");
+}
+
+#[test]
+fn no_workload_starts_on_another_disk_however_its_name_has_come_there() {
+    let (mut backup, claim) = (shop("Retain"), "persistentvolumeclaims/files");
+    let (volume, web) = (place("persistentvolumes/files"), "deployments/web");
+    let cluster = Cluster::of(&backup).after(web, Event::Deleted).after(claim, Event::Replaced);
+    let refusal = "does not have the disk of its volume files";
+    let both = format!("{web} {claim}");
+    let said =
+        cluster.says(&backup, &both, |options| options.exclude = vec!["pvc".parse().unwrap()]);
+    assert!(said.contains(refusal), "{said}");
+
+    let mut swapped = Cluster::of(&backup).after(web, Event::Deleted).after(claim, Event::Deleted);
+    let other = swapped.objects.get_mut(&volume).unwrap();
+    (other["metadata"]["uid"], other["spec"]) = ("new".into(), json!({"nfs": {"path": "/blank"}}));
+    assert!(
+        swapped.says(&backup, claim, |_| {}).contains("Blocked(\"its volume files was replaced")
+    );
+    assert!(
+        swapped.says(&backup, "persistentvolumes/files", |_| {}).contains("it is another object")
+    );
+
+    backup.remove(&place(claim));
+    assert!(cluster.says(&backup, web, |_| {}).contains(refusal));
+}
+
+#[test]
+fn what_is_written_by_hand_counts_as_replaced_whatever_its_kind() {
+    let job = |image| json!({"spec": {"template": {"spec": {"containers": [{"image": image}]}}}});
+    let addresses = |ip| json!({"subsets": [{"addresses": [{"ip": ip}]}]});
+    for (kind, version, old, new) in [
+        ("Job", "batch/v1", job("a"), job("b")),
+        ("Endpoints", "v1", addresses("10.0.0.1"), addresses("10.0.0.2")),
+        ("Endpoints", "v1", addresses("10.0.0.1"), json!({})),
+    ] {
+        let [old, new] = [old, new].map(|mut json| {
+            (json["kind"], json["apiVersion"]) = (kind.into(), version.into());
+            present::essence(&json.into()).unwrap()
+        });
+        assert_ne!(old, new);
+    }
 }
 
 #[test]

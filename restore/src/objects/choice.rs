@@ -1,7 +1,7 @@
 //! The state from which an undelete takes its objects, and what must be said about it.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use holdfast_kube::State;
 use holdfast_kube::client::Client;
@@ -11,7 +11,7 @@ use holdfast_kube::deletions::{
 };
 use holdfast_kube::layout::Place;
 use holdfast_kube::print::title;
-use holdfast_kube::undelete::{Action, Loss, Plan, Step, first_loss};
+use holdfast_kube::undelete::{Action, Loss, Options, Plan, Request, Step, first_loss};
 
 use super::deleted::naming;
 use super::revisions;
@@ -60,6 +60,8 @@ pub struct Choice {
     pub(super) replaced: Vec<Trace>,
     /// Its roots were created again after its deletions, and have lost nothing since.
     pub(super) is_of_earlier_life: bool,
+    /// See [`Timeline::restored`].
+    restored: HashSet<(String, String)>,
     moments: Moments,
     /// The write before which the objects without a moment of their own are read.
     base: Mark,
@@ -73,6 +75,16 @@ pub fn period_options(marks: impl IntoIterator<Item = Mark>) -> Vec<String> {
 }
 
 impl Choice {
+    /// What a plan is made with. `newest` is the backup's newest state.
+    #[doc(hidden)]
+    pub fn request<'a>(&self, options: Options, newest: Option<&'a State>) -> Request<'a> {
+        let mut request = Request::default();
+        (request.options, request.newest) = (options, newest);
+        request.undoes_deletions = !self.deletions.is_empty();
+        request.restored.clone_from(&self.restored);
+        request
+    }
+
     fn unplanned(&self, plan: &Plan<'_>) -> Vec<&Trace> {
         let planned = BTreeSet::from_iter(plan.steps.iter().map(|step| &step.place));
         self.nearby.iter().filter(|trace| !planned.contains(&trace.place)).collect()
@@ -241,6 +253,7 @@ impl Search<'_> {
             unnamed: owned(choice::nearby_by_name(&all, earliest, latest)),
             replaced: Vec::new(),
             is_of_earlier_life: false,
+            restored: timeline.restored().collect(),
             base: base_mark,
             state,
             advice,

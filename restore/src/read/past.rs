@@ -11,6 +11,7 @@ mod versions;
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashSet};
 
+use holdfast_kube::Lifecycle;
 use holdfast_kube::deletions::{Breaks, Mark, Pause, Period, Timeline, Trace};
 use holdfast_kube::layout::{CLAIMS, VOLUMES};
 use holdfast_kube::state::Reader;
@@ -273,7 +274,30 @@ impl<'a> Past<'a> {
         check_count(traces.len())?;
         self.follow_states(&mut traces).await;
         let newest = newest.into_iter().map(|(key, last)| (self.values.place(&key), key, last));
-        Ok(Timeline::new(traces, since_ms, history, newest))
+        let mut timeline = Timeline::new(traces, since_ms, history, newest);
+        self.follow_successors(&mut timeline).await?;
+        Ok(timeline)
+    }
+
+    /// Reads the first versions of the objects that seem to have replaced deleted ones.
+    async fn follow_successors(&self, timeline: &mut Timeline) -> Result<(), BrowseError> {
+        let (mut open, since_ms) = (timeline.replaced_keys(), timeline.since_ms);
+        if open.is_empty() {
+            return Ok(());
+        }
+        let keys = Wanted::among(open.keys().cloned()).keys(Writes::All);
+        let mut history = self.history(keys, since_ms);
+        while !open.is_empty()
+            && let Some((_, KeyChange { entry, deleted, .. })) =
+                self.next(&mut history, since_ms).await?
+        {
+            let is_creation = !deleted && entry.version == 1;
+            if let Some(traces) = is_creation.then(|| open.remove(&entry.key[..])).flatten() {
+                let version = self.values.version(&entry, Lifecycle::of(&entry.value));
+                timeline.note_creation(&traces, &version);
+            }
+        }
+        Ok(())
     }
 
     /// Only the names of the wanted keys that were ever deleted. Beyond `limit`, the oldest are

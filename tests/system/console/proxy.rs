@@ -131,7 +131,7 @@ async fn an_incident_is_seen_and_undone_behind_nginx() {
     let tokyo = jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::fixed(jiff::tz::offset(9)));
     let before = (&tokyo - jiff::Span::new().minutes(30)).strftime("%F %H:%M").to_string();
     browser.submit("//input[@name='since']", &format!("\u{e009}a\u{e000}{before}")).await;
-    browser.shows(&["At risk: the disk of persistentvolume data"]).await;
+    browser.shows(&["At risk: the disk of persistentvolume data", "shop/checkout"]).await;
     browser.inspect("incident-deletions").await;
 
     browser.follow("Clusters").await;

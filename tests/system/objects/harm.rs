@@ -297,6 +297,9 @@ async fn what_is_refused_or_replaced_is_mended_by_the_printed_command() {
     run_printed(&mut cluster, &replaced).await;
     assert_eq!(cluster.field("secret/db", ".data.password"), "Zmlyc3Q=");
     assert_has(&out(cluster.undelete("secret/db").await), &["Nothing is missing"]);
+    cluster.kubectl("label cm/old edited=later");
+    assert_has(&out(cluster.undelete("cm/old").await), &["Nothing is missing"]);
+    assert!(!out(cluster.kube("deleted").await).contains("replaced"));
 
     let node = |name: &str| json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}, "spec": {"podCIDR": "10.9.0.0/24"}});
     cluster.create(&node("w2"));

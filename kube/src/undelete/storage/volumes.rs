@@ -22,6 +22,9 @@ const DESTROYED: &str = "its reclaim policy has probably destroyed its disk. If 
     exists, give --lost-volumes recreate; otherwise exclude it";
 const EMPTY: &str = "--lost-volumes empty asks for another one";
 
+/// For each claim: volumes that were reserved for its name, each with the UID that it had.
+pub(in crate::undelete) type Reservations = BTreeMap<Place, BTreeSet<(Place, String)>>;
+
 /// What happens to a claim.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::undelete) enum Binding {
@@ -40,6 +43,18 @@ pub fn volume_of(old: &Object) -> Option<Place> {
     let name = old.text("/spec/volumeName");
     (old.built_in_kind() == "PersistentVolumeClaim" && !name.is_empty())
         .then(|| Place::new(VOLUMES, "", name))
+}
+
+/// What tells the disk of a volume from another: its source, and the nodes that have it.
+pub(in crate::undelete) fn disk(volume: &Object) -> Value {
+    let mut own = json!({"spec": volume.json["spec"]});
+    let settings = "accessModes capacity claimRef mountOptions persistentVolumeReclaimPolicy \
+        storageClassName volumeAttributesClassName volumeMode";
+    remove(&mut own, "/spec", &Vec::from_iter(settings.split_whitespace()));
+    match &own["spec"]["csi"] {
+        Value::Null => own,
+        csi => json!([csi["driver"], csi["volumeHandle"]]),
+    }
 }
 
 fn is_reserved_for(volume: &Object, claim: &Object) -> bool {
@@ -74,7 +89,50 @@ fn binding(old: &Object, volume: Option<&Object>, lost: Option<LostVolumes>) -> 
     }
 }
 
+fn other_disk(volume: &Place) -> String {
+    format!("its volume {} was replaced by one with another disk", volume.name)
+}
+
+/// Whether the cluster may still keep a volume for the claim with that UID.
+fn is_still_reserved((volume, uid): &(Place, String), live: &Live) -> bool {
+    match live.object(volume) {
+        Lookup::Found(volume) => volume.text("/spec/claimRef/uid") == uid,
+        Lookup::Absent => false,
+        Lookup::Unreadable(_) => true,
+    }
+}
+
 impl Planner<'_> {
+    /// Whether the name of a volume has gone to one with another disk.
+    fn has_other_disk(&self, volume: &Place, live: &Live) -> bool {
+        let (Some(old), Lookup::Found(new)) =
+            (self.context.state.object(volume), live.object(volume))
+        else {
+            return false;
+        };
+        old.uid() != new.uid() && disk(&old) != disk(new)
+    }
+
+    /// The volume whose files a claim's name stood for, if the `present` claim does not have them.
+    pub(in crate::undelete) fn lost_volume<'r>(
+        &self,
+        (place, present): (&Place, &Object),
+        reserved: impl FnOnce() -> &'r Reservations,
+        live: &Live,
+    ) -> Option<Place> {
+        let Some(old) = self.context.state.object(place) else {
+            // It had gone earlier, so only its volume remembers it.
+            let mut earlier = reserved().get(place)?.iter();
+            let is_other = |own: &&(Place, String)| !["", present.uid()].contains(&own.1.as_str());
+            let found = earlier.find(|own| is_other(own) && is_still_reserved(own, live));
+            return found.map(|(volume, _)| volume.clone());
+        };
+        volume_of(&old).filter(|volume| {
+            volume_of(present).as_ref() != Some(volume)
+                || old.uid() != present.uid() && self.has_other_disk(volume, live)
+        })
+    }
+
     /// Finds the volume of each claim that is created, or blocks it.
     pub(super) fn bind_claims(&mut self, live: &Live) {
         for at in 0..self.steps.len() {
@@ -86,6 +144,10 @@ impl Planner<'_> {
             let lost = self.context.options.lost_volumes;
             let binding = match live.object(&place) {
                 _ if is_planned => Binding::Recreated,
+                Lookup::Found(_) if self.has_other_disk(&place, live) => match lost {
+                    Some(LostVolumes::Empty) => Binding::Empty,
+                    _ => Binding::Undecided(format!("{}; {EMPTY}", other_disk(&place))),
+                },
                 Lookup::Found(volume) => binding(&old, Some(volume), lost),
                 Lookup::Absent => binding(&old, None, lost),
                 Lookup::Unreadable(why) => {
@@ -122,7 +184,12 @@ impl Planner<'_> {
     /// The present claim may have the only files that are left, or the better ones.
     fn advice_for_other_claim(&self, step: &Step, live: &Live) -> Option<String> {
         let (present, old) = (step.kept()?, self.context.old(step).ok()?);
-        let volume = volume_of(&old).filter(|own| present.volume.as_ref() != Some(own))?;
+        let volume = volume_of(&old)?;
+        let has_other_disk = present.uid != step.old_uid && self.has_other_disk(&volume, live);
+        if has_other_disk || present.volume.as_ref() == Some(&volume) {
+            let kept = "Keep this PVC; --lost-volumes empty accepts it";
+            return has_other_disk.then(|| format!("{}. {kept}", other_disk(&volume)));
+        }
         let own = present.volume.as_ref().map(|own| format!("volume {}", own.name));
         let found = format!(
             "it is another PVC, with {}. The one in the backup had volume {}",
@@ -163,7 +230,7 @@ impl Planner<'_> {
     }
 
     /// The volumes that the backup has seen reserved for each claim, with that claim's UID.
-    pub(super) fn reserved_volumes(&self) -> BTreeMap<Place, BTreeSet<(Place, String)>> {
+    pub(in crate::undelete) fn reserved_volumes(&self) -> Reservations {
         let mut reserved = BTreeMap::<_, BTreeSet<_>>::new();
         let states = [self.context.state].into_iter().chain(self.context.newest);
         for entry in states.flat_map(|state| state.entries(VOLUMES, None)) {
@@ -204,13 +271,10 @@ impl Planner<'_> {
             let is_used = step.is_missing() || step.kept().is_some();
             let volumes = reserved.remove(&step.place).filter(|_| is_used).unwrap_or_default();
             let own = ["", &step.old_uid, step.live.as_ref().map_or("", |live| &live.uid)];
-            let is_reserved = |(volume, uid): &(Place, String)| match live.object(volume) {
-                Lookup::Found(volume) => volume.text("/spec/claimRef/uid") == uid,
-                Lookup::Absent => false,
-                Lookup::Unreadable(_) => true,
-            };
             let mut others = volumes.into_iter().filter(|(_, uid)| !own.contains(&uid.as_str()));
-            let Some((volume, _)) = others.find(is_reserved) else { continue };
+            let Some((volume, _)) = others.find(|own| is_still_reserved(own, live)) else {
+                continue;
+            };
             let is_bound = self.context.old(step).is_ok_and(|it| volume_of(&it).is_some());
             let text = format!(
                 "another PVC of its name had volume {}, which still exists; `holdfast kube \
