@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use holdfast_fleet::{Fleet, Line, OpenVault};
-use holdfast_policies::duration::millis;
 use holdfast_restore::drill::{Day, DrillLog, DrillResult, Period, utc_date};
 use holdfast_restore::objects::deleted::volumes_at_risk;
 use holdfast_restore::past::Past;
@@ -26,6 +25,8 @@ use crate::{Console, lock, now_ms};
 const STRIP_DAYS: i32 = 30;
 /// How far back a deletion that has ended is looked for. The list of deletions begins with as much.
 const REACH_MS: i64 = 24 * 3_600_000;
+/// Between two readings of a cluster, however often the list is opened.
+const MIN_INTERVAL_MS: i64 = 2_000;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Default)]
@@ -36,7 +37,7 @@ pub(crate) struct Overview {
     pub(crate) days: Vec<Day>,
     /// Why the last reading has failed. It can name a key.
     pub(crate) error: Option<String>,
-    pub(crate) is_being_read: bool,
+    is_being_read: bool,
     /// When the last reading began, and the time of the verdict then.
     read_ms: i64,
     checked_ms: Option<i64>,
@@ -66,7 +67,7 @@ pub(crate) fn of(
     };
     let mut all = lock(&console.overviews.all);
     let own = all.entry(cluster).or_default();
-    let is_old = !(0..millis(console.settings.refresh)).contains(&(now_ms() - own.read_ms));
+    let is_old = !(0..MIN_INTERVAL_MS).contains(&(now_ms() - own.read_ms));
     own.is_wanted |= was_opened;
     if !own.is_being_read && (own.checked_ms != line.checked_ms || own.is_wanted && is_old) {
         (own.is_being_read, own.is_wanted) = (true, false);
@@ -103,6 +104,11 @@ async fn renew(
 }
 
 impl Overview {
+    /// Whether a newer one is about to come.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.is_being_read || self.is_wanted
+    }
+
     async fn read_drills(
         &mut self,
         fleet: &Fleet,

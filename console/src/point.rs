@@ -94,8 +94,8 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    /// `zone` is like `Europe/Berlin,60`. Its offset in minutes counts if this machine does not know
-    /// its name. Without either it is UTC.
+    /// `zone` is like `Europe/Berlin,60`. Its offset in minutes counts if this machine does not
+    /// know its name. Without either it is UTC.
     pub(crate) fn new(now_ms: i64, zone: &str) -> Clock {
         let (name, minutes) = zone.split_once(',').unwrap_or_default();
         let offset =

@@ -6,7 +6,7 @@ use std::ops::Range;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 
-use super::names::{names_credential, names_environment};
+use super::names::{ends_with_environment, names_credential, names_environment, names_value};
 
 /// How gzip, zip, zstd, zlib and the API server's own formats begin.
 const PACKED: [&[u8]; 7] = [
@@ -25,10 +25,18 @@ const QUOTING: [char; 5] = [' ', '\t', '"', '\'', '\\'];
 /// A command with one of these has literal values, so its line is hidden.
 const SETTERS: [&str; 3] = ["set env ", "setenv ", "--from-literal"];
 
+/// The fields that name what a field `value` beside them holds.
+const TARGETS: [&str; 6] = ["name:", "Name:", "<name>", "key:", "Key:", "path:"];
+const MAX_LABEL: usize = 100;
+
 /// The parts that are hidden, in order and apart.
 pub(super) fn secrets(text: &str) -> Vec<Range<usize>> {
     let dense = text.replace("\\n", "\n").replace(QUOTING, "");
-    if dense.contains("stringData:") || dense.contains("kind:Secret") && dense.contains("data:") {
+    let is_whole_word =
+        |rest: &str| rest.starts_with("List") || !rest.starts_with(char::is_alphabetic);
+    let is_secret =
+        dense.split("kind:Secret").skip(1).any(is_whole_word) && dense.contains("data:");
+    if is_secret || ["stringData:", "stringData="].iter().any(|field| dense.contains(field)) {
         return Vec::from_iter(Some(0..text.len()));
     }
     let mut all =
@@ -46,7 +54,8 @@ pub(super) fn secrets(text: &str) -> Vec<Range<usize>> {
 fn private_keys(text: &str) -> Vec<Range<usize>> {
     let (mut found, mut open) = (Vec::new(), None);
     for (at, word) in text.match_indices("PRIVATE KEY") {
-        let start = text[..at].rfind("-----").filter(|start| at - start < 40);
+        let start = (at.saturating_sub(40)..at)
+            .rfind(|start| text.as_bytes()[*start..].starts_with(b"-----"));
         match start.map(|start| (start, &text[start + 5..])) {
             Some((start, rest)) if rest.starts_with("BEGIN") => open = open.or(Some(start)),
             Some((_, rest)) if rest.starts_with("END") => {
@@ -61,16 +70,21 @@ fn private_keys(text: &str) -> Vec<Range<usize>> {
     found
 }
 
-/// In `scheme://user:password@host`, and in MySQL's `user:password@tcp(host)`.
-fn url_passwords(text: &str) -> Vec<Range<usize>> {
+/// In `scheme://user:password@host` and `https://token@host`, and in the forms of MySQL and Oracle.
+pub(super) fn url_passwords(text: &str) -> Vec<Range<usize>> {
     let in_word = |(start, word): (usize, &str)| {
-        let end = word.rfind('@')?;
-        let user = word[..end].find("://").map(|at| at + 3);
-        let user = user.or(word[end..].starts_with("@tcp(").then_some(0))?;
-        let colon = user + word[user..end].find(':')?;
-        // The digest of an image, as in `oci://host/name:1@sha256:…`.
-        let is_image = word[end..].starts_with("@sha256:");
-        (!is_image).then_some(start + colon + 1..start + end)
+        let (before, host) = word.rsplit_once('@')?;
+        let after = |from: usize, sign: &str| Some(from + before[from..].find(sign)? + sign.len());
+        let secret = match after(0, "://") {
+            // The digest of an image, as in `oci://host/name:1@sha256:…`.
+            _ if host.starts_with("sha256:") => None,
+            Some(user) => after(user, ":").or_else(|| {
+                (before[..user].contains("http") && !before[user..].contains('/')).then_some(user)
+            }),
+            None if host.starts_with("tcp(") || host.starts_with("unix(") => after(0, ":"),
+            None => after(after(0, "jdbc:")?, "/"),
+        };
+        Some(start + secret?..start + before.len())
     };
     pieces(text, char::is_whitespace).filter_map(in_word).collect()
 }
@@ -100,80 +114,130 @@ fn encoded(text: &str) -> Vec<Range<usize>> {
     runs.map(with_padding).collect()
 }
 
-/// The name that a text ends with.
-fn last_name(before: &str) -> &str {
-    let is_of_name = |letter: char| letter.is_ascii_alphanumeric() || "_-./".contains(letter);
-    before.trim_end_matches(QUOTING).rsplit(|letter| !is_of_name(letter)).next().unwrap_or_default()
-}
-
 /// The values of the fields with telling names. Each reaches to the end of its line, since no quote
 /// or comma is sure to end it, and over the lines that go on with it.
 fn fields(text: &str, dense: &str) -> Vec<Range<usize>> {
-    // A variable or a patch has the telling name in another field than its value.
-    let targets = ["name:", "path:"].iter().flat_map(|field| dense.split(field).skip(1));
-    let mut targets = targets.filter_map(|rest| rest.split([',', '}', '\n']).next());
+    // A variable, a header or a patch has the telling name in another field than its value.
+    let targets = TARGETS.iter().flat_map(|field| dense.split(field).skip(1));
+    let mut targets = targets.filter_map(|rest| rest.split([',', '}', '<', '\n']).next());
     let has_targets = targets.any(|name| names_environment(name) || names_credential(name));
+    let is_file = text.contains('\n');
     let (mut found, mut lines) = (Vec::new(), pieces(text, |letter| letter == '\n').peekable());
     while let Some((start, line)) = lines.next() {
-        let Some((name_at, value_at)) = secret_field(line, has_targets) else { continue };
-        let (value, mut last) = (line[value_at..].trim(), (start, line));
-        let mut closing =
-            ["\"\"\"", "'''"].into_iter().find(|quotes| value.matches(quotes).count() == 1);
-        let column = line[..name_at].find(|letter| !" \t-".contains(letter)).unwrap_or(name_at);
-        while let Some(next) = lines.next_if(|(_, next)| {
-            let depth = next.len() - next.trim_start().len();
-            let is_item = value.is_empty() && depth == column && next[depth..].starts_with("- ");
-            let is_deeper = depth > column || next.trim().is_empty();
-            closing.is_some() || last.1.trim_end().ends_with('\\') || is_item || is_deeper
-        }) {
-            closing = closing.filter(|quotes| !next.1.contains(quotes));
-            last = if next.1.trim().is_empty() { last } else { next };
+        let Some((name_at, value_at)) = secret_field(line.trim_end(), has_targets, is_file) else {
+            continue;
+        };
+        let (mut rest, mut end) = (Rest::of(line, name_at, value_at), start + line.len());
+        while let Some((start, next)) = lines.next_if(|(_, next)| rest.takes(next)) {
+            end = if is_filler(next) && !rest.is_open() { end } else { start + next.len() };
         }
         let space = usize::from(line[value_at..].starts_with(' '));
-        found.push(start + value_at + space..last.0 + last.1.trim_end_matches('\r').len());
+        found.push(start + value_at + space..text[..end].trim_end_matches('\r').len());
     }
     found
 }
 
-/// Where the first telling name of a line begins, and where its value does.
-fn secret_field(line: &str, has_targets: bool) -> Option<(usize, usize)> {
-    // One word is an image or an address, such as `build-env:1.2` or `auth/token:8080`.
-    let is_word =
-        !line.contains([' ', '\t', '"', '\'', '{', '=']) && !line.trim_end().ends_with(':');
-    let field = line.match_indices([':', '=', '[', '{', '>', ' ']).find_map(|(at, sign)| {
-        if sign == " " && line[..at].ends_with(QUOTING) {
-            return None;
+/// An empty line, a comment or a template's directive. It does not end a value.
+fn is_filler(line: &str) -> bool {
+    line.trim().is_empty() || ["#", "{{"].iter().any(|sign| line.trim_start().starts_with(sign))
+}
+
+/// Tells which lines go on with a value.
+struct Rest {
+    /// That of the field.
+    column: usize,
+    /// The value begins in the next line, perhaps as a list that is not indented.
+    is_block: bool,
+    open_quotes: Option<&'static str>,
+    open_brackets: usize,
+    takes_next: bool,
+}
+
+impl Rest {
+    fn of(line: &str, name_at: usize, value_at: usize) -> Rest {
+        let value = line[value_at..].trim();
+        let is_open =
+            |quotes: &&str| value.starts_with(quotes) && value.matches(quotes).count() == 1;
+        let is_flag =
+            line[name_at..].starts_with("--") && value.trim_matches([',', '"']).is_empty();
+        Rest {
+            column: line[..name_at].find(|letter| !" \t-".contains(letter)).unwrap_or(name_at),
+            is_block: value.is_empty() || value.starts_with(['#', '&']),
+            open_quotes: ["\"\"\"", "'''", "\"", "'"].into_iter().find(is_open),
+            open_brackets: usize::from(["{", "["].contains(&value)),
+            // In YAML a backslash is a letter like any other.
+            takes_next: is_flag || value.ends_with('\\') && !line[..value_at].ends_with(':'),
         }
-        let (name, rest) = (last_name(&line[..at]), &line[at + 1..]);
-        let name_at = line[..at].trim_end_matches(QUOTING).len() - name.len();
-        let is_credential =
-            || names_credential(name) || has_targets && name.eq_ignore_ascii_case("value");
-        let is_telling = match sign {
-            // A flag, or a directive such as Redis' `requirepass`.
-            " " => {
-                let is_directive = line[..name_at].trim().is_empty() && !rest.trim().contains(' ');
-                (name.starts_with("--") || is_directive)
-                    && !rest.trim_start().starts_with([':', '=', '{'])
-                    && names_credential(name)
-            }
-            ">" => line[..name_at].ends_with('<') && !name.starts_with('/') && is_credential(),
-            ":" if name.contains('/') && rest.starts_with(char::is_alphanumeric) => false,
-            ":" if is_word && !is_credential() => false,
-            ":" | "=" if is_credential() => !["true", "false"].contains(&rest.trim()),
-            _ => names_environment(name) && !is_label(sign, rest),
-        };
-        is_telling.then_some((name_at, at + 1))
-    });
+    }
+
+    fn is_open(&self) -> bool {
+        self.open_quotes.is_some() || self.open_brackets > 0
+    }
+
+    fn takes(&mut self, line: &str) -> bool {
+        let (own, depth) = (line.trim(), line.len() - line.trim_start().len());
+        let is_item = self.is_block && depth == self.column && own.starts_with("- ");
+        let takes =
+            self.is_open() || self.takes_next || is_item || depth > self.column || is_filler(line);
+        self.takes_next &= own.ends_with('\\');
+        self.open_quotes = self.open_quotes.filter(|quotes| !own.contains(quotes));
+        if self.open_brackets > 0 && !is_filler(line) {
+            self.open_brackets += usize::from(own.ends_with(['{', '[']));
+            self.open_brackets -= usize::from(own.starts_with(['}', ']']));
+        }
+        takes
+    }
+}
+
+/// Where the first telling name of a line begins, and where its value does.
+fn secret_field(line: &str, has_targets: bool, is_file: bool) -> Option<(usize, usize)> {
     let indentation = line.len() - line.trim_start().len();
-    let is_setter = SETTERS.iter().any(|words| line.contains(words));
-    is_setter.then_some((indentation, indentation)).or(field)
+    if SETTERS.iter().any(|words| line.contains(words)) {
+        return Some((indentation, indentation));
+    }
+    // One word is an image or an address, such as `build-env:1.2`.
+    let is_word = !line.contains([' ', '\t', '"', '\'', '{', '=']) && !line.ends_with(':');
+    let is_comment = line[indentation..].starts_with('#');
+    let names = pieces(line, |letter| !letter.is_ascii_alphanumeric() && !"_-./".contains(letter));
+    names.filter(|(_, name)| !name.is_empty()).enumerate().find_map(|(number, (at, name))| {
+        let end = at + name.len();
+        let after =
+            line[end..].trim_start_matches(|letter| QUOTING.contains(&letter) || letter == ']');
+        let (sign, next) = (after.chars().next(), line.len() - after.len());
+        let is_credential = names_credential(name) || has_targets && names_value(name);
+        let is_flag = name.starts_with("--");
+        let value_at = match sign {
+            Some(':') if name.contains('/') && after[1..].starts_with(char::is_alphanumeric) => {
+                None
+            }
+            Some(':' | '=') if is_credential => {
+                (!["true", "false"].contains(&after[1..].trim_start())).then_some(next + 1)
+            }
+            Some(':') if is_word => None,
+            Some(':' | '=') if names_environment(name) => {
+                (!is_label(name, &after[1..])).then_some(next + 1)
+            }
+            Some('[' | '{') if names_environment(name) => Some(next),
+            _ if !is_credential || name.starts_with('/') => None,
+            _ if line[..at].ends_with('<') => Some(end + usize::from(line[end..].starts_with('>'))),
+            // An argument of a call, or one in a list.
+            Some(',') => (is_flag || !name.contains(char::is_lowercase)).then_some(next + 1),
+            _ if is_flag => Some(end),
+            // A directive, such as Redis' `requirepass`.
+            Some(_) if line[end..].starts_with([' ', '\t']) && number < 2 && !is_comment => {
+                (is_file || !after.contains(' ')).then_some(end)
+            }
+            _ => None,
+        };
+        Some((at, value_at?))
+    })
 }
 
 /// Whether a field has one plain word, as in `env: prod`, and not variables.
-fn is_label(sign: &str, rest: &str) -> bool {
-    let word =
-        rest.split([',', '}']).next().unwrap_or_default().split(" #").next().unwrap_or_default();
-    let word = word.trim().trim_matches(QUOTING);
+fn is_label(name: &str, rest: &str) -> bool {
+    let start =
+        String::from_iter(rest.chars().take(MAX_LABEL).take_while(|own| !",}#".contains(*own)));
+    let word = start.trim_matches(QUOTING);
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.$".contains(&byte);
-    [":", "="].contains(&sign) && !word.is_empty() && word.bytes().all(is_plain)
+    ends_with_environment(name) && !word.is_empty() && word.bytes().all(is_plain)
 }

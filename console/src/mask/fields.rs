@@ -6,8 +6,8 @@ use std::ops::Range;
 use holdfast_kube::print::harmless_fields;
 use serde_json::Value;
 
-use super::embedded::secrets;
-use super::names::{is_reference, names_credential, names_environment};
+use super::embedded::{secrets, url_passwords};
+use super::names::{is_reference, names_credential, names_environment, names_value};
 
 /// What stands for a hidden value.
 pub(super) const HIDDEN: &str = "••••••••";
@@ -79,7 +79,12 @@ impl<'a> Node<'a> {
         match self.own {
             Value::Object(fields) => Value::from_iter(fields.iter().map(|(name, own)| {
                 let other = self.other.and_then(|other| other.get(name));
-                (name, replace(name, Node { own, other, ..self }))
+                let mut shown = name.clone();
+                url_passwords(name)
+                    .into_iter()
+                    .rev()
+                    .for_each(|part| shown.replace_range(part, HIDDEN));
+                (shown, replace(name, Node { own, other, ..self }))
             })),
             Value::Array(items) => Value::from_iter(items.iter().enumerate().map(|(at, own)| {
                 let other = self.other.and_then(|list| counterpart(list, at, own));
@@ -108,22 +113,24 @@ impl<'a> Node<'a> {
             Value::Object(_) | Value::Array(_) => {}
             scalar => return scalar.clone(),
         }
-        // A JSON patch or a Helm parameter names the variable beside its value.
-        let mut targets = ["path", "name"].iter().filter_map(|name| self.own[name].as_str());
+        // In selectors, taints, pairs and references, `key` is the name of something.
+        let has = |names: [&str; 2]| names.iter().any(|name| self.own.get(name).is_some());
+        let is_selector = has(["operator", "effect"]) || own_name == "tolerations";
+        let has_plain_key =
+            is_selector || has(["value", "Value"]) || own_name == "items" || is_reference(own_name);
+        // A JSON patch, a header or a Helm parameter names the variable beside its value.
+        let targets = ["path", "name", "Name", "key", "Key"].iter().filter(|_| !is_selector);
+        let mut targets = targets.filter_map(|name| self.own[name].as_str());
         let sets_variable = targets.any(|name| names_environment(name) || names_credential(name));
-        // In selectors, taints and references, `key` is the name of something.
-        let has_plain_key = ["operator", "effect"].iter().any(|name| self.own.get(name).is_some())
-            || ["items", "tolerations"].contains(&own_name)
-            || is_reference(own_name);
         if self.own.is_array() {
             return self.without_arguments(own_name);
         }
         self.map(|name, field| match name {
-            "value" if sets_variable => field.hidden(),
+            _ if sets_variable && names_value(name) => field.hidden(),
             _ if COPIES.iter().any(|part| name.contains(part)) => field.hidden(),
             _ if LABELS.contains(&own_name) && field.own.is_string() => field.without_known(name),
             _ if names_environment(name) => field.without_variables(),
-            "key" if has_plain_key => field.without_known(name),
+            "key" | "Key" if has_plain_key => field.without_known(name),
             _ if names_credential(name) => field.without_credentials(name),
             _ => field.without_known(name),
         })

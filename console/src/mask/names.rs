@@ -34,13 +34,28 @@ pub(super) fn names_environment(name: &str) -> bool {
     words(name).any(|word| ENVIRONMENT.contains(&word.as_str()))
 }
 
+/// As in `env` and `NODE_ENV`, but not in `ENV_DATABASE`.
+pub(super) fn ends_with_environment(name: &str) -> bool {
+    words(name).last().is_some_and(|word| ENVIRONMENT.contains(&word.as_str()))
+}
+
+/// Whether it holds what another field names.
+pub(super) fn names_value(name: &str) -> bool {
+    ["value", "values", "default"].iter().any(|known| name.eq_ignore_ascii_case(known))
+}
+
 fn ends_with(word: &str, ending: &str) -> bool {
     word.ends_with(ending) || word.strip_suffix('s').is_some_and(|word| word.ends_with(ending))
 }
 
 /// Whether it names something that belongs to a credential, such as `secretName`.
 pub(super) fn is_reference(name: &str) -> bool {
-    let last = words(name).last().unwrap_or_default();
+    let all = Vec::from_iter(words(name));
+    let last = match &all[..] {
+        // That of Vault's AppRole is a password.
+        [.., secret, id] if secret == "secret" && id == "id" => return false,
+        _ => all.last().cloned().unwrap_or_default(),
+    };
     REFERENCES
         .split_whitespace()
         .any(|known| last == known || last.strip_suffix('s') == Some(known))

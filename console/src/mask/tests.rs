@@ -55,7 +55,7 @@ fn fragments(secret: &str) -> Vec<Value> {
         json!({"httpHeaders": [{"name": "Authorization", "value": secret}]}),
         json!({"a": format!("-----BEGIN RSA PRIVATE KEY-----\n{encoded}\n-----END RSA PRIVATE KEY-----")}),
         json!({"url": format!("postgres://app:{}@db/shop", encoded.replace('=', ""))}),
-        json!({"app.properties": format!("level=1\napi.token = {secret}\n")}),
+        json!({"app.properties": format!("level=1\napi.token = {encoded}\n")}),
         of_kind("Secret", json!({"data": {"password": STANDARD.encode(secret)}})),
         of_kind("Secret", json!({"metadata": {"annotations": {"helm.sh/hook": secret}}})),
     ]
@@ -171,6 +171,59 @@ fn only_the_credentials_of_a_file_are_hidden() {
         text.contains("password=•••••••• changed") && !text.contains("token=•••••••• changed"),
         "{text}"
     );
+}
+
+#[test]
+fn a_credential_is_found_as_people_write_it() {
+    let texts = [
+        "  env:\n  # the database\n  - name: DSN\n    value: Planted",
+        "env: # variables\n- name: DB\n  value: Planted",
+        "env: &shared\n- name: DB\n  value: Planted",
+        "env:\n{{- range .X }}\n  - name: A\n    value: Planted\n{{- end }}",
+        "env {\nDB = \"Planted\"\n}",
+        "{\n\"env\": {\n\"A\": {\n},\n\"DB\": \"Planted\",\n}\n}",
+        "stringData = {\n a = \"Planted\"\n}",
+        "ENV_DB=Planted",
+        "args:\n- --password\n- Planted",
+        "args: [\"--password\", \"Planted\"]",
+        "app.config[\"SECRET_KEY\"] = \"Planted\"",
+        "define('DB_PASSWORD', 'Planted');",
+        "<name>db.password</name>\n<value>Planted</value>",
+        "<password encrypted=\"no\">Planted</password>",
+        "password\tPlanted",
+        "password Planted # prod\n",
+        "FROM a\nENV DB_PASSWORD Planted",
+        "proxy_set_header Authorization \"Bearer Planted\";\n",
+        "tokens = [\n\"Planted\",\n]",
+        "PASSWORD=\"abc\nPlanted\"",
+        "password:\n# c\n  Planted",
+        "secret_id: Planted",
+        r#"[{"key": "DB_PASSWORD", "value": "Planted"}, {"Name": "API_KEY", "Value": "Planted"}]"#,
+        r#"[{"name": "X-Api-Key", "values": ["Planted"]}, {"name": "password", "default": "Planted"}]"#,
+        r#"{"postgres://a:Planted@db": 1}"#,
+        "https://Planted@example.com/a/b jdbc:oracle:thin:app/Planted@db:1521/x app:Planted@unix(/s)/db",
+    ];
+    let masked =
+        |text: &str| fields::mask(Rule::Known, [None, Some(&text.into())])[1].take().unwrap();
+    for text in texts {
+        assert!(!masked(text).to_string().contains("Planted"), "{text}");
+    }
+    for text in ["kind: SecretStore\nmetadata:\n  name: a", "ssh://git@example.com/a"] {
+        assert_eq!(masked(text), text);
+    }
+    // Each of these would take minutes if a line were searched again for each of its words.
+    for word in [" ", "a ", "PRIVATE KEY", "env=a #", "token", "\"", "\n", "é:"] {
+        masked(&(" ".repeat(100_000) + &word.repeat(50_000)));
+    }
+}
+
+proptest! {
+    #[test]
+    fn any_text_is_masked_without_a_panic(
+        text in "(env|--token|password|key|value|kind:Secret|://|PRIVATE KEY|-----BEGIN |[-:=@<>{}\\[\\]\"'\\\\#, \t\r\né\u{a0}a]){0,30}",
+    ) {
+        fields::mask(Rule::Known, [Some(&"token=a".into()), Some(&text.into())]);
+    }
 }
 
 #[test]

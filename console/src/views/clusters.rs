@@ -77,7 +77,7 @@ pub(crate) fn show(
     let mut rows = Vec::from_iter(rows);
     rows.sort_by_key(|row| row.overview.disks_at_risk == 0);
     let is_reading = lines.iter().any(|line| line.state == State::Reading)
-        || rows.iter().any(|row| row.overview.is_being_read);
+        || rows.iter().any(|row| row.overview.is_pending());
     let disks = match rows.iter().map(|row| row.overview.disks_at_risk).sum() {
         0 => String::new(),
         count => format!("{} at risk. ", text::count(count, "disk")),

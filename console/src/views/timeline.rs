@@ -69,7 +69,7 @@ struct Deleted {
 }
 
 impl Timeline<'_> {
-    /// The deletions that there is room for, each with its position. A disk at risk is never hidden.
+    /// The deletions that there is room for, each with its position. Disks at risk come first.
     fn marks(&self) -> Vec<(String, &Deleted)> {
         let mut shown = Vec::from_iter(self.deleted.iter().flatten());
         shown.sort_by_key(|one| (self.axis.slice_of(one.time_ms), !one.is_at_risk));

@@ -1,4 +1,4 @@
-//! Names of earlier releases, for programs that were written against them. Holdfast does not use them.
+//! Names of earlier releases, for programs written against them. Holdfast does not use them.
 
 use super::{Deletion, Mark, Relations, Trace, is_container, is_inside};
 use crate::layout::Place;

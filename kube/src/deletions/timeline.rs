@@ -130,7 +130,7 @@ impl Timeline {
         timeline
     }
 
-    /// The keys whose newest objects differ from deleted ones, each with the places of those traces.
+    /// The keys whose newest objects differ from deleted ones, each with the indexes of its traces.
     #[doc(hidden)]
     pub fn replaced_keys(&self) -> BTreeMap<Box<[u8]>, Vec<usize>> {
         let mut keys = BTreeMap::<_, Vec<_>>::new();

@@ -252,15 +252,18 @@ proptest! {
         objects in objects(),
         policy in prop::sample::select(vec!["Delete", "Delete", "Recycle", "Retain"]),
         read_only in prop::option::weighted(0.2, prop::sample::select(vec![VOLUMES, CLAIMS])),
-        (overwrite, recreates, reverts) in (any::<bool>(), any::<bool>(), prop::bool::weighted(0.2)),
+        (overwrite, recreates) in any::<(bool, bool)>(),
+        reverts in prop::bool::weighted(0.2),
     ) {
         let backup = shop(policy);
-        let (mut cluster, mut newest, mut roots) = (Cluster::of(&backup), Cluster::of(&backup), Vec::new());
+        let (mut cluster, mut newest) = (Cluster::of(&backup), Cluster::of(&backup));
+        let mut roots = Vec::new();
         cluster.read_only.extend(read_only.map(str::to_owned));
         for (place, (event, is_unreadable, is_named)) in backup.keys().zip(objects) {
             if place.folder != NAMESPACES {
                 cluster.take(place, event);
-                newest.take(place, if event == Event::EditedUnseen { Event::Untouched } else { event });
+                let seen = if event == Event::EditedUnseen { Event::Untouched } else { event };
+                newest.take(place, seen);
             }
             cluster.unreadable.extend(is_unreadable.then(|| place.clone()));
             roots.extend(is_named.then(|| place.clone()));
@@ -284,7 +287,8 @@ proptest! {
             prop_assert!(!step.action.writes() || !cluster.unreadable.contains(&step.place));
             let is_unsaved = cluster.objects.get(&step.place) != newest.objects.get(&step.place);
             let has_warned = plan.warnings.iter().any(|text| text.contains("lacks the present"));
-            prop_assert!(step.action != Action::Overwrite || !is_unsaved || has_warned || is_revert);
+            let is_lost = step.action == Action::Overwrite && is_unsaved;
+            prop_assert!(!is_lost || has_warned || is_revert);
         }
     }
 }
@@ -321,6 +325,7 @@ fn each_kind_of_loss_has_its_words() {
         ),
         (after(&[("secrets/login", Edited)]), "secrets/login", "Keep([\"data.a\"]) None"),
         (after(&[(claim, Replaced)]), claim, "RETAIN files"),
+        (after(&[web, ("namespaces/shop", Terminating)]), web.0, "RETAIN files"),
         (after(&[(claim, Replaced)]), claim, "has the reclaim policy Retain. Then"),
         (after(&[(claim, Replaced), (volume, Deleted)]), claim, "Keep this PVC"),
         (hiding(volume, after(&[(claim, Replaced)])), claim, "which cannot be read: forbidden"),

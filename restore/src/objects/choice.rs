@@ -133,8 +133,8 @@ impl Choice {
         ))
     }
 
-    /// The named objects that a plan keeps although they have replaced deleted ones that it does not
-    /// compare them with.
+    /// The named objects that a plan keeps, although they have replaced deleted ones. It does not
+    /// compare them with those.
     #[doc(hidden)]
     pub fn kept_replacements(&self, plan: &Plan<'_>) -> Vec<&Trace> {
         let is_kept = |trace: &&Trace| {

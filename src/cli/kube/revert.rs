@@ -116,7 +116,7 @@ impl Subject<'_> {
         let (Source { vault, reader }, _progress) = (&self.source, self.source.progress());
         let selected = match chosen {
             Some(selected) => selected,
-            // A snapshot keeps the last version of a key from before its oldest revision.
+            // The vault may have that version, but no longer the whole state of its revision.
             None => match point::select(vault.chain(), Some(Selector::Revision(revision))).await {
                 Ok(selected) => selected,
                 Err(_) => point::select(vault.chain(), None).await?,

@@ -17,9 +17,10 @@ use crate::print::title;
 use crate::undelete::cluster::path_of;
 use crate::undelete::execute::{Setback, repeated};
 use crate::undelete::live::{Live, Lookup};
-use crate::undelete::plan::Plan;
+use crate::undelete::plan::{Action, Plan};
 use crate::undelete::planner::Planner;
 use crate::undelete::report::{Outcome, Report};
+use crate::undelete::rules::MADE;
 use crate::undelete::{AT_ONCE, workloads};
 
 const MAY_NOT_PATCH: &str = "the kubeconfig's user may not patch it";
@@ -154,7 +155,10 @@ impl Planner<'_> {
             match &*step.place.folder {
                 CLAIMS | SNAPSHOTS => drop(users.insert(step.place.clone())),
                 VOLUMES | CONTENTS => drop(storage.insert(step.place.clone())),
-                _ if step.is_missing() && step.stage.has_pods() || step.starts_pods() => {
+                _ if step.stage.has_pods()
+                    && step.kept().is_none()
+                    && step.action != Action::Skip(MADE) =>
+                {
                     let Ok(old) = self.context.old(step) else { continue };
                     users.extend(workloads::references(&old).filter(|it| it.folder == CLAIMS));
                 }
