@@ -39,8 +39,17 @@ pub(super) fn secrets(text: &str) -> Vec<Range<usize>> {
     if is_secret || ["stringData:", "stringData="].iter().any(|field| dense.contains(field)) {
         return Vec::from_iter(Some(0..text.len()));
     }
-    let mut all =
-        [private_keys(text), url_passwords(text), encoded(text), fields(text, &dense)].concat();
+    // Base64 may happen to spell a name. But the last line of a run may begin with a real one.
+    let (keys, runs) = (private_keys(text), encoded(text));
+    let lines = |run: &Range<usize>| {
+        run.start..text[run.clone()].rfind('\n').map_or(run.end, |at| run.start + at)
+    };
+    let mut plain = text.as_bytes().to_vec();
+    for part in keys.iter().cloned().chain(runs.iter().map(lines)) {
+        plain[part].iter_mut().filter(|byte| **byte != b'\n').for_each(|byte| *byte = b'0');
+    }
+    let named = fields(&String::from_utf8_lossy(&plain), &dense);
+    let mut all = [keys, runs, url_passwords(text), named].concat();
     all.retain(|range| !range.is_empty());
     all.sort_by_key(|range| range.start);
     all.dedup_by(|later, first| {

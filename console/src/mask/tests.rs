@@ -184,6 +184,7 @@ fn a_credential_is_found_as_people_write_it() {
         "{\n\"env\": {\n\"A\": {\n},\n\"DB\": \"Planted\",\n}\n}",
         "stringData = {\n a = \"Planted\"\n}",
         "ENV_DB=Planted",
+        "a: cGFzc3dvcmQ6IFBsYW50ZWQK\npassword=Planted",
         "args:\n- --password\n- Planted",
         "args: [\"--password\", \"Planted\"]",
         "app.config[\"SECRET_KEY\"] = \"Planted\"",
