@@ -81,7 +81,7 @@ fn planted(secret: &str, ways: &[u8]) -> Vec<KeyEntry> {
         entry("/registry/configmaps/shop/web.v1", &map(json!({"labels": {"OWNER": "TILLER"}}))),
         entry("/registry/configmaps/bank/a", &map(json!({"annotations": {"note": secret}}))),
         entry(WIDGET, &of_kind("Widget", json!({"metadata": {"annotations": copies}}))),
-        entry(WIDGET, &format!("{{\"cut\": \"{secret}")),
+        entry(WIDGET, &format!("{{\"cut\" \"{secret}")),
         entry("/app/encrypted", &format!("k8s:enc:aescbc:v1:{secret}:{secret}")),
         entry("/app/binary", &format!("\0{secret}")),
         entry("/app/keys/a", &secret),
