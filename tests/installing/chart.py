@@ -285,6 +285,11 @@ class Chart(unittest.TestCase):
         done = subprocess.run([HOLDFAST, *words], cwd=self.work, capture_output=True, check=False)
         self.assertEqual(done.returncode, 0, done.stderr)
 
+    def test_a_value_lets_the_agent_read_the_certificates_of_another_user(self):
+        capabilities = {"drop": ["ALL"], "add": ["DAC_OVERRIDE"]}
+        context = Release(securityContext={"capabilities": capabilities}).agent["securityContext"]
+        self.assertEqual(context, Release().agent["securityContext"] | {"capabilities": capabilities})
+
     def test_released_values_give_the_same_objects(self):
         # `helm upgrade --reuse-values` puts the old chart's values in the place of the new one's.
         reused = self.copy_of_chart()

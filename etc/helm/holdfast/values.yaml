@@ -86,9 +86,10 @@ image:
 certificatesDirectory: /etc/kubernetes/pki/etcd
 stateDirectory: /var/lib/holdfast
 
-# Each field replaces that of the container's security context. The agent runs as root, with only the
-# capability DAC_OVERRIDE, by which it reads the certificates of another user, as on Talos.
-#   capabilities: {drop: [ALL]}              # if root owns all that it reads
+# Each field replaces that of the container's security context. The agent runs as root without any
+# capability. To read the certificates of another user, as on Talos, it needs DAC_OVERRIDE. Do not use
+# DAC_READ_SEARCH, which would also let the pod open any file of the node by its handle.
+#   capabilities: {drop: [ALL], add: [DAC_OVERRIDE]}
 #   seLinuxOptions: {type: spc_t}            # with SELinux, for the node's folders
 securityContext: {}
 

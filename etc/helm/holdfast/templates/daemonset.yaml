@@ -69,9 +69,8 @@ spec:
                 name: {{ . }}
           {{- end }}
           securityContext:
-            {{- /* DAC_READ_SEARCH would also let the pod open any file of the node by its handle. */}}
             {{- $context := dict "runAsUser" 0 "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true }}
-            {{- $_ := set $context "capabilities" (dict "drop" (list "ALL") "add" (list "DAC_OVERRIDE")) }}
+            {{- $_ := set $context "capabilities" (dict "drop" (list "ALL")) }}
             {{- range $name, $value := .Values.securityContext }}
             {{- $_ := set $context $name $value }}
             {{- end }}
