@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use holdfast_fleet::{Fleet, Line, OpenVault};
 use holdfast_restore::drill::{Day, DrillLog, DrillResult, Period, utc_date};
-use holdfast_restore::objects::deleted::volumes_at_risk;
+use holdfast_restore::objects::deleted::{DisksAtRisk, disks_at_risk};
 use holdfast_restore::past::Past;
 use holdfast_restore::point::Points;
 use holdfast_restore::text;
@@ -31,8 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Default)]
 pub(crate) struct Overview {
-    /// How many disks a deletion is about to destroy.
-    pub(crate) disks_at_risk: usize,
+    pub(crate) disks: DisksAtRisk,
     /// The last days, oldest first.
     pub(crate) days: Vec<Day>,
     /// Why the last reading has failed. It can name a key.
@@ -136,10 +135,10 @@ impl Overview {
         let past = Past::new(chain, &points, Some(&reader));
         let end_ms = past.end().served.until_ms;
         let known_ms = self.known_ms.take().filter(|known_ms| *known_ms <= end_ms);
-        let found = volumes_at_risk(&past, &reader, end_ms - REACH_MS, known_ms).await?;
-        self.disks_at_risk = found.map_or(self.disks_at_risk, |volumes| volumes.len());
+        let found = disks_at_risk(&past, &reader, end_ms - REACH_MS, known_ms).await?;
+        self.disks = found.unwrap_or_else(|| self.disks.clone());
         ensure!(past.damage().is_empty(), "{}", past.damage().join("; "));
         self.known_ms = Some(end_ms);
-        Ok(())
+        self.disks.warning.clone().map_or(Ok(()), |warning| Err(anyhow!(warning)))
     }
 }

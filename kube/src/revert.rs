@@ -198,13 +198,13 @@ impl<'a> Revert<'a> {
         &self,
         state: &'s State,
         place: &Place,
-        keep_going: bool,
+        options: Options,
     ) -> Result<Plan<'s>, ApiError>
     where
         'a: 's,
     {
         let request = Request {
-            options: Options { has_names: true, overwrite: true, keep_going, ..Options::default() },
+            options: Options { has_names: true, overwrite: true, ..options },
             reverts_to: Some(self.live.controllers.with_controlled(&self.old, &self.live.object)),
             ..Request::default()
         };

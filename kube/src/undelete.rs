@@ -5,7 +5,7 @@
 //!  └ live      reads what the plan asks about: each object is found, absent or unreadable
 //!    └ planner    decides, without I/O: context, rules, exclusions; storage, needs, nodes, helm;
 //!      │          versions, webhooks, operators
-//!      └ execute    retains the disks, creates in stages or overwrites, then sets the owners
+//!      └ execute    retains the disks, creates in stages or overwrites; then owners
 //!        └ verify     reads everything again, then gives back the field managers
 //! ```
 //!
@@ -24,6 +24,7 @@ mod needs;
 mod nodes;
 mod operators;
 pub(crate) mod overwrite;
+mod owners;
 mod plan;
 mod planner;
 pub(crate) mod present;

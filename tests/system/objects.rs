@@ -7,6 +7,7 @@ mod harm;
 mod history;
 mod reading;
 mod revert;
+mod stale;
 mod timeline;
 mod undelete;
 

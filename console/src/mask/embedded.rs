@@ -82,11 +82,11 @@ fn private_keys(text: &str) -> Vec<Range<usize>> {
 /// In `scheme://user:password@host` and `https://token@host`, and in the forms of MySQL and Oracle.
 pub(super) fn url_passwords(text: &str) -> Vec<Range<usize>> {
     let in_word = |(start, word): (usize, &str)| {
-        let (before, host) = word.rsplit_once('@')?;
+        // The digest of an image, as in `oci://host/name:1@sha256:…`, is no host.
+        let (before, host) =
+            word.rsplit_once("@sha256:").map_or(word, |parts| parts.0).rsplit_once('@')?;
         let after = |from: usize, sign: &str| Some(from + before[from..].find(sign)? + sign.len());
         let secret = match after(0, "://") {
-            // The digest of an image, as in `oci://host/name:1@sha256:…`.
-            _ if host.starts_with("sha256:") => None,
             Some(user) => after(user, ":").or_else(|| {
                 (before[..user].contains("http") && !before[user..].contains('/')).then_some(user)
             }),
@@ -216,9 +216,7 @@ fn secret_field(line: &str, has_targets: bool, is_file: bool) -> Option<(usize, 
         let is_credential = names_credential(name) || has_targets && names_value(name);
         let is_flag = name.starts_with("--");
         let value_at = match sign {
-            Some(':') if name.contains('/') && after[1..].starts_with(char::is_alphanumeric) => {
-                None
-            }
+            Some(':') if name.contains('/') && is_image_tag(&after[1..]) => None,
             Some(':' | '=') if is_credential => {
                 (!["true", "false"].contains(&after[1..].trim_start())).then_some(next + 1)
             }
@@ -240,6 +238,15 @@ fn secret_field(line: &str, has_targets: bool, is_file: bool) -> Option<(usize, 
         };
         Some((at, value_at?))
     })
+}
+
+/// Whether a text begins like the tag of an image: with `latest`, `1.2` or `v1.2`.
+fn is_image_tag(text: &str) -> bool {
+    let number = text.strip_prefix('v').unwrap_or(text);
+    let rest = number.trim_start_matches(|letter: char| letter.is_ascii_digit());
+    let is_version = rest.len() < number.len()
+        && rest.strip_prefix('.').is_some_and(|minor| minor.starts_with(char::is_numeric));
+    is_version || text.starts_with("latest")
 }
 
 /// Whether a field has one plain word, as in `env: prod`, and not variables.

@@ -157,10 +157,9 @@ impl<'a> Node<'a> {
             Value::Object(fields) if is_secret(self.own) || fields.is_empty() => {
                 self.without_known(own_name)
             }
+            // Only in a volume is `key` sure to be the name of an entry, and not a key itself.
             _ => self.map(|name, field| {
-                let is_beside_name =
-                    name == "key" && ["name", "path"].iter().any(|own| self.own.get(own).is_some());
-                match is_reference(name) || is_beside_name {
+                match is_reference(name) || (own_name, name) == ("secret", "items") {
                     true => field.without_known(name),
                     false => field.without_credentials(name),
                 }

@@ -199,6 +199,9 @@ fn a_credential_is_found_as_people_write_it() {
         "PASSWORD=\"abc\nPlanted\"",
         "password:\n# c\n  Planted",
         "secret_id: Planted",
+        "shop/db/password:Planted",
+        "oci://app:Planted@example.com/shop/web:1@sha256:0a1b",
+        r#"{"apiKeys": [{"name": "ci", "key": "Planted"}], "secret": {"path": "a", "key": "Planted"}}"#,
         r#"[{"key": "DB_PASSWORD", "value": "Planted"}, {"Name": "API_KEY", "Value": "Planted"}]"#,
         r#"[{"name": "X-Api-Key", "values": ["Planted"]}, {"name": "password", "default": "Planted"}]"#,
         r#"{"postgres://a:Planted@db": 1}"#,
@@ -209,7 +212,11 @@ fn a_credential_is_found_as_people_write_it() {
     for text in texts {
         assert!(!masked(text).to_string().contains("Planted"), "{text}");
     }
-    for text in ["kind: SecretStore\nmetadata:\n  name: a", "ssh://git@example.com/a"] {
+    for text in [
+        "kind: SecretStore\nmetadata:\n  name: a",
+        "ssh://git@example.com/a",
+        "oci://example.com/web:1@sha256:0a1b",
+    ] {
         assert_eq!(masked(text), text);
     }
     // Each of these would take minutes if a line were searched again for each of its words.

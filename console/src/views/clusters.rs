@@ -75,10 +75,10 @@ pub(crate) fn show(
         checked: line.checked_ms.map(|checked_ms| text::span(now_ms - checked_ms)),
     });
     let mut rows = Vec::from_iter(rows);
-    rows.sort_by_key(|row| row.overview.disks_at_risk == 0);
+    rows.sort_by_key(|row| row.overview.disks.count == 0);
     let is_reading = lines.iter().any(|line| line.state == State::Reading)
         || rows.iter().any(|row| row.overview.is_pending());
-    let disks = match rows.iter().map(|row| row.overview.disks_at_risk).sum() {
+    let disks = match rows.iter().map(|row| row.overview.disks.count).sum() {
         0 => String::new(),
         count => format!("{} at risk. ", text::count(count, "disk")),
     };

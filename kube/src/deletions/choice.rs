@@ -102,6 +102,19 @@ pub fn between<'t>(
     chosen
 }
 
+/// The matching objects of a period that are not back, and that [`between`] leaves out unless they
+/// are named.
+#[doc(hidden)]
+pub fn left_out<'t>(
+    deletions: &[Deletion<'t>],
+    period: Period,
+    matches: impl Fn(&Trace) -> bool,
+) -> Vec<&'t Trace> {
+    let unnamed = deletions.iter().filter(|one| !one.is_routine && one.needs_name());
+    let is_meant = |trace: &&Trace| period.overlaps(trace.began.served) && matches(trace);
+    unnamed.flat_map(Deletion::missing).filter(is_meant).collect()
+}
+
 /// The runs of deliberate deletions that lie close together and are not undone.
 pub fn runs<'d, 't>(deletions: &[&'d Deletion<'t>]) -> Vec<Vec<&'d Deletion<'t>>> {
     let is_open = |one: &&Deletion<'t>| is_accident(one) && one.missing().next().is_some();

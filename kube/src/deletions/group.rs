@@ -32,22 +32,23 @@ impl<'t> Root<'t> {
         [self.trace].into_iter().chain(self.taken.iter().copied())
     }
 
+    /// Its own trace and, for a release, those of its other records.
+    fn records(&self) -> impl Iterator<Item = &'t Trace> {
+        let is_record = |own: &&Trace| self.trace.is_uninstall && own.is_release_record();
+        self.traces().filter(is_record).chain([self.trace])
+    }
+
     /// The write that made it again. A release that is back may have other records.
     pub fn successor(&self) -> Option<Mark> {
-        let records =
-            self.traces().filter(|own| self.trace.is_uninstall && own.is_release_record());
-        records.chain([self.trace]).filter_map(|trace| trace.successor).min()
+        self.records().filter_map(|trace| trace.successor).min()
     }
 
     /// What has become of it. A release is there if any of its records is.
     #[doc(hidden)]
     pub fn fate(&self) -> Fate {
-        let records =
-            self.traces().filter(|own| self.trace.is_uninstall && own.is_release_record());
-        let fates = Vec::from_iter(records.chain([self.trace]).map(Trace::fate));
-        [Fate::Replaced, Fate::Back]
+        [Fate::Replaced, Fate::Unknown, Fate::Back]
             .into_iter()
-            .find(|own| fates.contains(own))
+            .find(|fate| self.records().any(|trace| trace.fate() == *fate))
             .unwrap_or(Fate::Missing)
     }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::kinds::{is_inside, recorded_version};
 use super::mark::Mark;
-use super::trace::{Fate, GoneIn, Trace, Version};
-use crate::layout::Place;
+use super::trace::{Fate, GoneIn, Relations, Trace, Version};
+use crate::layout::{Place, VOLUMES};
 
 /// Where one state of the backup does not lead to the next: a gap in the log, or a restore.
 #[derive(Debug, Clone, Copy)]
@@ -38,6 +38,10 @@ pub struct Timeline {
     pub since_ms: i64,
     /// The volumes of the newest state whose disks go with their claims: claim, its UID, volume.
     doomed: Vec<(Place, String, Place)>,
+    /// Those of them whose claims have gone.
+    released: Vec<Place>,
+    /// How many volumes of the newest state cannot be read.
+    unreadable_volumes: usize,
     /// The objects of the newest state among those that were looked for by name or deleted.
     newest: BTreeMap<Box<[u8]>, Version>,
 }
@@ -105,9 +109,12 @@ impl Timeline {
     ) -> Timeline {
         let mut timeline = Timeline { since_ms, ..Timeline::default() };
         for (place, key, version) in newest {
+            timeline.unreadable_volumes +=
+                usize::from(place.folder == VOLUMES && version.is_unreadable);
             if let Some(own) = &version.relations
                 && let Some(claim) = &own.destroyed_with
             {
+                timeline.released.extend(own.is_released.then(|| place.clone()));
                 timeline.doomed.push((claim.clone(), own.claim_uid.clone(), place));
             }
             timeline.newest.insert(key, version);
@@ -151,9 +158,10 @@ impl Timeline {
             let newest = self.newest.get(&trace.key).and_then(|own| own.relations.as_ref());
             let old = trace.version.as_mut().and_then(|own| own.relations.as_mut());
             if let Some(((old, earlier), newest)) = old.zip(version.relations.as_ref()).zip(newest)
-                && (&earlier.uid, earlier.essence) == (&newest.uid, old.essence)
+                && (&earlier.uid, earlier.content_digest) == (&newest.uid, old.content_digest)
             {
-                (old.is_replaced, old.restored_as) = (false, Some(newest.uid.clone()));
+                (old.successor_fate, old.restored_as) =
+                    (Some(Fate::Back), Some(newest.uid.clone()));
             }
         }
     }
@@ -183,6 +191,18 @@ impl Timeline {
     /// Whether it has all deletions in this time before a write.
     pub fn covers(&self, write: Mark, before_ms: i64) -> bool {
         self.since_ms <= (write.served.since_ms - before_ms).max(0)
+    }
+
+    /// The volumes whose disks Kubernetes is trying to destroy, however long ago their claims went.
+    #[doc(hidden)]
+    pub fn released_volumes(&self) -> &[Place] {
+        &self.released
+    }
+
+    /// How many volumes cannot be read. Whether their disks are at risk is unknown.
+    #[doc(hidden)]
+    pub fn unreadable_volumes(&self) -> usize {
+        self.unreadable_volumes
     }
 
     /// The volumes that still exist, and whose disks are destroyed if these deletions go on.
@@ -235,9 +255,14 @@ fn link(lives: &mut [Trace], history: usize, newest: Option<&Version>) {
         trace.lacks_volume = both.is_some_and(|(old, new)| new.volume.as_ref() != Some(old));
         let own = trace.version.as_mut().and_then(|version| version.relations.as_mut());
         if let Some((old, new)) = own.zip(newest) {
-            // What cannot be read does not count as back.
-            old.is_replaced = new.relations.as_ref().is_none_or(|new| {
-                old.uid != new.uid && old.essence.zip(new.essence).is_some_and(|(a, b)| a != b)
+            let differs = |new: &Relations| {
+                let digests = old.content_digest.zip(new.content_digest);
+                old.uid != new.uid && digests.is_some_and(|(old, new)| old != new)
+            };
+            old.successor_fate = Some(match &new.relations {
+                None => Fate::Unknown,
+                Some(new) if differs(new) => Fate::Replaced,
+                Some(_) => Fate::Back,
             });
         }
         let created = trace.version.as_ref().map_or(trace.began.revision, |own| own.created);

@@ -11,7 +11,7 @@ use super::kinds::{
 use super::mark::Mark;
 use crate::Object;
 use crate::layout::{CLAIMS, NODES, Place};
-use crate::undelete::present::{digest, essence};
+use crate::undelete::present::content_digest;
 use crate::undelete::{is_unfinished, volume_of};
 
 /// Stands for the controller of an APIService that the API server makes by itself.
@@ -58,12 +58,14 @@ pub struct Relations {
     pub(super) volume: Option<Place>,
     /// Set for a volume whose disk is destroyed along with this claim.
     pub destroyed_with: Option<Place>,
+    /// It is a volume whose claim has gone.
+    pub(super) is_released: bool,
     /// The UID of the claim that a volume is reserved for.
     pub(super) claim_uid: String,
     /// The digest of what another object must have to count as this one.
-    pub(super) essence: Option<u64>,
-    /// The newest state has its name with another UID and other content.
-    pub(super) is_replaced: bool,
+    pub(super) content_digest: Option<u64>,
+    /// What the newest state has under its name, if it has anything.
+    pub(super) successor_fate: Option<Fate>,
     /// The UID of that other object, if it was created with this one's content.
     pub(super) restored_as: Option<String>,
     /// Its labels.
@@ -112,6 +114,8 @@ pub enum Fate {
     Back,
     /// Another object with other content, or a claim without its volume.
     Replaced,
+    /// Another object, which cannot be compared, since one of the two cannot be read.
+    Unknown,
 }
 
 /// Where an object has gone unseen.
@@ -130,6 +134,7 @@ impl Fate {
             Fate::Missing => "missing",
             Fate::Back => "back",
             Fate::Replaced => "replaced",
+            Fate::Unknown => "unknown",
         }
     }
 }
@@ -177,9 +182,10 @@ impl Relations {
             part_of: part_of(object),
             volume: volume_of(object),
             destroyed_with: destroyed_with(object),
+            is_released: ["Released", "Failed"].contains(&object.text("/status/phase")),
             claim_uid: object.text("/spec/claimRef/uid").to_owned(),
-            essence: essence(object).as_ref().map(digest),
-            is_replaced: false,
+            content_digest: content_digest(object),
+            successor_fate: None,
             restored_as: None,
             labels: object.json["metadata"]["labels"].clone(),
         }
@@ -255,8 +261,9 @@ impl Trace {
     pub fn fate(&self) -> Fate {
         match self.exists {
             false => Fate::Missing,
-            true if self.lacks_volume || self.relations().is_replaced => Fate::Replaced,
-            true => Fate::Back,
+            true if self.lacks_volume => Fate::Replaced,
+            true if self.is_unreadable() && !self.is_undone => Fate::Unknown,
+            true => self.relations().successor_fate.unwrap_or(Fate::Back),
         }
     }
 

@@ -131,6 +131,19 @@ impl Controllers {
         changes(before, after).iter().any(is_edited)
     }
 
+    /// The fields that only an edit changes, by their paths.
+    pub(crate) fn edited_fields(self, object: &Object) -> Value {
+        let content = content(object);
+        let is_edited = |path: &Path| {
+            !is_record(object, path)
+                && self.of(object, path).is_none()
+                && annotation(path) != Some(LAST_APPLIED)
+        };
+        let paths = differing(&json!({}), &content).into_iter().filter(is_edited);
+        let value = |path: &Path| path.iter().fold(&content, |value, name| &value[name]).clone();
+        paths.map(|path| (path.join("\n"), value(&path))).collect()
+    }
+
     /// `old`, with the fields that controllers have set as they are in `live`.
     pub(super) fn with_controlled(self, old: &Object, live: &Object) -> Object {
         let mut wanted = old.clone();

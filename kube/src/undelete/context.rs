@@ -8,6 +8,7 @@ use super::overwrite::Untouched;
 use super::plan::{Action, ORPHANED, Step};
 use super::present::{Present, is_current};
 use super::{LostVolumes, Options};
+use crate::deletions::Fate;
 use crate::layout::{ACCOUNTS, Place, VOLUMES};
 use crate::revert::Controllers;
 use crate::{Object, State};
@@ -27,6 +28,8 @@ pub struct Request<'a> {
     /// The UIDs of deleted objects and of their successors that were created with their content,
     /// and edited since.
     pub restored: HashSet<(String, String)>,
+    /// Objects that the command matches, but that return only by name.
+    pub left_out: Vec<(Place, Fate)>,
     /// Makes it a revert: the one root gets this content, and nothing is created.
     pub reverts_to: Option<Object>,
 }
@@ -38,6 +41,7 @@ pub(super) struct Context<'a> {
     pub(super) newest: Option<&'a State>,
     pub(super) undoes_deletions: bool,
     pub(super) restored: Arc<HashSet<(String, String)>>,
+    pub(super) left_out: Vec<(Place, Fate)>,
     pub(super) reverts_to: Option<Object>,
     /// What `--overwrite` is meant for.
     pub(super) meant: BTreeSet<Place>,
@@ -49,7 +53,7 @@ pub(super) struct Context<'a> {
 
 impl<'a> Context<'a> {
     pub(super) fn new(state: &'a State, request: Request<'a>, meant: BTreeSet<Place>) -> Self {
-        let Request { options, newest, undoes_deletions, restored, reverts_to } = request;
+        let Request { options, newest, undoes_deletions, restored, left_out, reverts_to } = request;
         let (lost, new_namespaces) = Default::default();
         Context {
             state,
@@ -57,6 +61,7 @@ impl<'a> Context<'a> {
             newest,
             undoes_deletions,
             restored: restored.into(),
+            left_out,
             reverts_to,
             meant,
             lost,
@@ -143,6 +148,15 @@ impl<'a> Context<'a> {
             && self.reason_not_to_overwrite(step, live).is_none()
     }
 
+    /// Whether a plan still holds for the object that a step is about to overwrite. Its content must
+    /// be in the backup, or be the one that the plan has shown.
+    pub(super) fn may_overwrite(&self, step: &Step, live: &Present) -> bool {
+        let is_as_shown = step.live.as_ref().is_some_and(|seen| {
+            !step.is_missing() && (&seen.uid, seen.edit_digest) == (&live.uid, live.edit_digest)
+        });
+        live.untouched.is_none() && (is_as_shown || live.is_saved || self.is_new_account(step))
+    }
+
     /// A controller changes its objects in its own order. An old ReplicaSet that we scaled up
     /// would run beside the pods of the new one.
     pub(super) fn reason_not_to_overwrite(&self, step: &Step, live: &Present) -> Option<Untouched> {
@@ -158,9 +172,15 @@ impl<'a> Context<'a> {
     /// Why an object that is kept is not the one that the operator has asked for.
     pub(super) fn replacement(&self, step: &Step, live: &Present) -> Option<String> {
         let is_accepted = step.place.folder == VOLUMES && self.accepts_empty_volumes();
-        (live.is_replacement && !is_accepted && (self.undoes_deletions || self.is_named(step)))
-            .then(|| {
-                format!("it is another object, and differs in {}", live.differences.join(", "))
-            })
+        if is_accepted || !self.undoes_deletions && !self.is_named(step) {
+            return None;
+        }
+        if step.old_uid.is_empty() {
+            let revision = self.state.get(&step.place).map(|entry| entry.revision());
+            let unknown = "it may be another object, and cannot be compared with the old one";
+            return (live.revision != revision).then(|| unknown.to_owned());
+        }
+        let differences = live.differences.join(", ");
+        live.is_replacement.then(|| format!("it is another object, and differs in {differences}"))
     }
 }

@@ -9,8 +9,9 @@ use super::live::{Live, Lookup};
 use super::plan::{Action, Plan, Step, doomed};
 use super::planner::Planner;
 use super::storage::volume_of;
-use super::{LostVolumes, stateful, workloads};
+use super::{stateful, workloads};
 use crate::State;
+use crate::deletions::Fate;
 use crate::layout::{CLAIMS, Place};
 use crate::print::title;
 
@@ -68,6 +69,7 @@ impl Exclusion {
     fn is_used(&self, context: &Context<'_>, steps: &[Step]) -> bool {
         let matches = self.matcher(context.state);
         steps.iter().any(|step| matches(&step.place))
+            || context.left_out.iter().any(|(place, _)| matches(place))
     }
 
     /// A test for the places that it names.
@@ -106,6 +108,22 @@ impl Plan<'_> {
 }
 
 impl Planner<'_> {
+    /// Finds the objects that return only by name, that the cluster lacks, and that the operator
+    /// has not excluded.
+    pub(super) fn find_left_out(&mut self, live: &Live) {
+        let Context { options, state, left_out, .. } = &self.context;
+        let matchers = Vec::from_iter(options.exclude.iter().map(|own| own.matcher(state)));
+        let planned = HashSet::<&Place>::from_iter(self.steps.iter().map(|step| &step.place));
+        let is_lacking = |(place, fate): &&(Place, Fate)| {
+            let stays =
+                || matches!(live.object(place), Lookup::Found(own) if !own.is_terminating());
+            !planned.contains(place)
+                && !matchers.iter().any(|matches| matches(place))
+                && (*fate != Fate::Missing || !stays())
+        };
+        self.left_out = left_out.iter().filter(is_lacking).map(|own| own.0.clone()).collect();
+    }
+
     /// Whether a whole type is excluded.
     pub(super) fn excludes_type(&self, folder: &str) -> bool {
         let any = Place::new(folder, "", "");
@@ -199,7 +217,7 @@ impl Planner<'_> {
     }
 
     fn add_lack(&mut self, at: usize, place: &Place, lack: Lack) {
-        let may_be_empty = self.context.options.lost_volumes == Some(LostVolumes::Empty);
+        let may_be_empty = self.context.accepts_empty_volumes();
         let (step, other) = (&mut self.steps[at], title(place));
         match lack {
             Lack::Claim if may_be_empty => {

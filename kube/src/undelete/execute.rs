@@ -8,7 +8,7 @@ use futures::StreamExt;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::cluster::{collection, get, get_at, list, member};
+use super::cluster::{get, get_at, list, member};
 use super::overwrite::{Unwritten, Writer, Written};
 use super::plan::{Action, Plan, Step};
 use super::present::Present;
@@ -21,7 +21,7 @@ use crate::client::{ApiError, Method};
 use crate::layout::{CLAIMS, NODES, Place};
 use crate::print::title;
 
-const CHANGED: &str = "it has changed since the plan was made; run the command again";
+const CHANGED: &str = "has changed since the plan was made; run the command again";
 
 /// Why an object is not done.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -233,7 +233,7 @@ impl Plan<'_> {
         let is_agreed = step.action.writes() || !action.writes();
         let live = match (action, live) {
             // The operator has seen no such plan.
-            _ if !is_agreed => return Err(CHANGED.to_owned().into()),
+            _ if !is_agreed => return Err(format!("it {CHANGED}").into()),
             (Action::CreateAfter(reason), _) => {
                 return Err(Setback::Passing(step.with_advice(&reason)));
             }
@@ -242,11 +242,18 @@ impl Plan<'_> {
                 progress.notes.retain(|_| !step.action.writes());
                 return Ok(());
             }
-            (action, Some(live)) if action == Action::Overwrite || needs_content => {
-                self.overwrite(step, (&old, &live), needs_content, progress).await?
+            // What differs after our own write is somebody's later edit, and is reported.
+            (action, Some(live))
+                if (action == Action::Overwrite || needs_content) && !progress.is_ours =>
+            {
+                self.read_needs_again(step).await?;
+                self.overwrite(step, (&old, &live), progress).await?
             }
             (_, Some(live)) => live,
-            (_, None) => self.create(step, &old, &mut progress.notes).await?,
+            (_, None) => {
+                self.read_needs_again(step).await?;
+                self.create(step, &old, &mut progress.notes).await?
+            }
         };
         progress.is_ours = true;
         self.complete(step, &old, &live).await?;
@@ -257,32 +264,47 @@ impl Plan<'_> {
         Ok(())
     }
 
-    /// Content that `--overwrite` replaces must be in the backup, unless the plan has warned of it.
+    /// Fails unless what the pods of a workload use is still what the plan has counted on.
+    async fn read_needs_again(&self, step: &Step) -> Result<(), Setback> {
+        for (place, expected) in &step.relies_on {
+            let live = get_at(self.client, self.context.state, place).await?;
+            if !expected.holds(live.as_ref(), &step.place) {
+                return Err(format!("{} {CHANGED}", title(place)).into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads again what the workloads need, for a caller that writes them itself.
+    ///
+    /// # Errors
+    /// The first object that is no longer as the plan has seen it, or cannot be read.
+    #[doc(hidden)]
+    pub async fn check_needs_again(&self) -> Result<(), String> {
+        for step in &self.steps {
+            let read = repeated(async || self.read_needs_again(step).await).await;
+            read.map_err(|setback| setback.reason().to_owned())?;
+        }
+        Ok(())
+    }
+
     async fn overwrite(
         &self,
         step: &Step,
         (old, live): (&Object, &Object),
-        is_asked_for: bool,
         progress: &mut Progress,
     ) -> Result<Object, Setback> {
-        let has_warned = step.live.as_ref().is_some_and(|seen| {
-            !seen.is_saved && !seen.differences.is_empty() && !step.is_missing()
-        });
-        let is_free = !is_asked_for
-            || has_warned
-            || progress.is_ours
-            || self.context.newest.is_none()
-            || self.context.is_new_account(step);
         let wanted = |now: &Object| {
-            let is_agreed = is_free || self.context.is_saved(&step.place, now);
-            (is_agreed && now.uid() == live.uid()).then(|| old.clone())
+            let present = Present::of(&self.context, &step.place, Some(old), now);
+            (now.uid() == live.uid() && self.context.may_overwrite(step, &present))
+                .then(|| old.clone())
         };
         let manager = if has_manager(live, MANAGER) { MANAGER } else { OVERWRITER };
         let (result, written) = match self.writer(manager).overwrite(&step.path(), wanted).await {
             Ok(done) => done,
             Err(Unwritten::Api(error)) => return Err(error.into()),
             Err(Unwritten::Deleted) => return Err(Setback::Passing("it is being deleted".into())),
-            Err(Unwritten::Changed) => return Err(CHANGED.to_owned().into()),
+            Err(Unwritten::Changed) => return Err(format!("it {CHANGED}").into()),
         };
         progress.written = Some(written);
         Ok(result)
@@ -445,80 +467,6 @@ impl Plan<'_> {
         // Under another manager, since the volume is not ours to finish.
         let path = member("/api/v1/persistentvolumes", volume.name()) + "?fieldManager=holdfast";
         self.client.call(Method::PATCH, &path, Some(&patch)).await.map(drop)
-    }
-
-    /// The new UID for each old one; `None` for an object that is not back.
-    pub(super) fn new_uids(&self, progress: &[Progress]) -> BTreeMap<String, Option<String>> {
-        let pairs =
-            self.steps.iter().zip(progress).filter(|it| !matches!(it.0.action, Action::Skip(_)));
-        pairs.map(|(step, progress)| (step.old_uid.clone(), progress.uid.clone())).collect()
-    }
-
-    async fn set_owners(&self, progress: &mut [Progress]) {
-        let uids = self.new_uids(progress);
-        let ours = self.steps.iter().zip(progress).filter(|it| it.1.is_ours && it.1.uid.is_some());
-        let each = ours.filter(|it| it.0.action != Action::Overwrite && !it.0.is_adopted).map(
-            async |(step, progress)| match repeated(async || self.link(step, &uids).await).await {
-                Ok(notes) => progress.notes.extend(notes),
-                Err(setback) => progress.setback = Some(setback),
-            },
-        );
-        futures::stream::iter(each).buffer_unordered(AT_ONCE).collect::<()>().await;
-    }
-
-    /// Adds the owners that exist, and names those that do not.
-    async fn link(
-        &self,
-        step: &Step,
-        uids: &BTreeMap<String, Option<String>>,
-    ) -> Result<Vec<String>, Setback> {
-        let (old, mut notes, mut found) = (self.context.old(step)?, Vec::new(), Vec::new());
-        for reference in old.owners() {
-            let text = |name: &str| reference[name].as_str().unwrap_or_default();
-            let owner = format!("its owner {} {}", text("kind"), text("name"));
-            let wanted = uids.get(text("uid")).cloned().unwrap_or(Some(text("uid").to_owned()));
-            let Some(wanted) = wanted else {
-                if self.context.options.keep_going {
-                    notes.push(format!("{owner} is not back"));
-                    continue;
-                }
-                return Err(format!("it exists, but {owner} is not back").into());
-            };
-            let mut live = None;
-            if let Some(resource) =
-                self.context.state.resources.of_kind(text("apiVersion"), text("kind"))
-            {
-                let namespace = if resource.is_namespaced { old.namespace() } else { "" };
-                live = get(
-                    self.client,
-                    &member(&collection(resource, text("apiVersion"), namespace), text("name")),
-                )
-                .await?;
-            }
-            match live.filter(|it| it.uid() == wanted && !it.is_terminating()) {
-                Some(_) => found.push((reference.clone(), wanted)),
-                None => notes.push(format!("{owner} is gone, so it has none")),
-            }
-        }
-        if found.is_empty() {
-            return Ok(notes);
-        }
-        let live =
-            get(self.client, &step.path()).await?.ok_or("it was deleted again".to_owned())?;
-        // A controller may have adopted it meanwhile.
-        let mut owners = live.owners().to_vec();
-        for (mut reference, uid) in found {
-            let is_rival = reference["controller"] == true && live.controller().is_some();
-            reference["uid"] = uid.into();
-            if !is_rival && owners.iter().all(|it| it["uid"] != reference["uid"]) {
-                owners.push(reference);
-            }
-        }
-        if owners != live.owners() {
-            let metadata = json!({"resourceVersion": live.text("/metadata/resourceVersion"), "ownerReferences": owners});
-            self.write(Method::PATCH, &step.path(), &json!({"metadata": metadata})).await?;
-        }
-        Ok(notes)
     }
 }
 

@@ -77,7 +77,7 @@ impl Field {
     }
 
     fn is_selector(&self) -> bool {
-        matches!(self.0.last(), Some(Part::Name(name)) if name.to_lowercase().ends_with("selector"))
+        matches!(self.0.last(), Some(Part::Name(name)) if is_selector(name))
     }
 
     /// Whether its text begins like this.
@@ -102,6 +102,26 @@ pub(super) fn is_empty(value: &Value) -> bool {
         || value.as_array().is_some_and(Vec::is_empty)
 }
 
+/// An empty selector selects everything, and a missing one does not.
+fn is_selector(name: &str) -> bool {
+    name.to_lowercase().ends_with("selector")
+}
+
+/// A value without the empty fields that mean the same as missing ones.
+pub(super) fn without_empty(value: Value) -> Value {
+    match value {
+        Value::Object(fields) => {
+            let fields = fields.into_iter().map(|(name, field)| (name, without_empty(field)));
+            let counts = |(name, field): &(String, Value)| {
+                !is_empty(field) || field.is_object() && is_selector(name)
+            };
+            Value::Object(fields.filter(counts).collect())
+        }
+        Value::Array(items) => items.into_iter().map(without_empty).collect(),
+        scalar => scalar,
+    }
+}
+
 /// What is compared of an object.
 pub(super) fn content(object: &Object) -> Value {
     let mut content = portable(object);
@@ -115,7 +135,6 @@ fn compare(old: &Value, new: &Value, field: &mut Field, found: &mut Vec<Field>) 
         |value: &Value| Vec::from_iter(value.as_object().into_iter().flat_map(Map::keys).cloned());
     let parts = match (old, new) {
         _ if old == new => return,
-        // An empty selector selects everything, and a missing one does not.
         (Value::Object(_), Value::Null) | (Value::Null, Value::Object(_))
             if field.is_selector() =>
         {
@@ -178,5 +197,7 @@ mod tests {
         for (a, b) in [(&old, &new), (&new, &old)] {
             assert_eq!(named(&differing(a, b)), ["from[0].namespaceSelector"]);
         }
+        assert_eq!(without_empty(old), json!({"from": [{"podSelector": {}}]}));
+        assert_eq!(without_empty(new.clone()), new);
     }
 }

@@ -2,6 +2,7 @@
 //! an empty claim, and other pods would not start, or start without their settings. Pure.
 //!
 //! What is in the plan is not judged here: a workload waits for that when the plan is carried out.
+//! Each step keeps what it relies on, which is read again just before the workload is written.
 
 use std::cell::OnceCell;
 use std::collections::HashMap;
@@ -11,7 +12,9 @@ use super::plan::{Action, Step};
 use super::planner::Planner;
 use super::rules::MADE;
 use super::storage::volumes::Reservations;
+use super::storage::{Binding, volume_of};
 use super::workloads::{self, Need, Use};
+use crate::Object;
 use crate::layout::{CLAIMS, Place};
 use crate::print::title;
 
@@ -31,6 +34,34 @@ struct Lack {
     flag: Option<&'static str>,
 }
 
+/// What the plan counts on in an object that the pods of a workload use.
+#[derive(Debug, Clone)]
+pub(super) enum Expected {
+    /// It exists with this UID.
+    Uid(String),
+    /// It is a claim that the plan creates with this volume.
+    Volume(Place),
+}
+
+impl Expected {
+    /// Whether a workload may be written while its need is `live`.
+    pub(super) fn holds(&self, live: Option<&Object>, workload: &Place) -> bool {
+        match (self, live) {
+            (_, Some(live)) if live.is_terminating() => false,
+            (Expected::Uid(uid), live) => live.is_some_and(|live| live.uid() == uid),
+            (Expected::Volume(volume), Some(live)) => volume_of(live).as_ref() == Some(volume),
+            // Pods wait for a claim, but a StatefulSet makes an empty one.
+            (Expected::Volume(_), None) => workload.folder != "statefulsets",
+        }
+    }
+}
+
+/// What a plan makes of one need.
+enum Finding {
+    Lack(Lack),
+    Met(Place, Expected),
+}
+
 /// What the workloads of one plan are judged by.
 struct Facts<'p> {
     live: &'p Live,
@@ -42,8 +73,16 @@ impl Planner<'_> {
     pub(super) fn check_needs(&mut self, live: &Live) {
         let planned = self.steps.iter().map(|step| (&step.place, step)).collect();
         let facts = Facts { live, planned, reserved: OnceCell::new() };
-        let lacks = Vec::from_iter(self.steps.iter().map(|step| self.lacks_of(step, &facts)));
-        for (step, lacks) in self.steps.iter_mut().zip(lacks) {
+        let findings = Vec::from_iter(self.steps.iter().map(|step| self.findings(step, &facts)));
+        for (step, findings) in self.steps.iter_mut().zip(findings) {
+            let mut lacks = Vec::new();
+            step.relies_on.clear();
+            for finding in findings {
+                match finding {
+                    Finding::Lack(lack) => lacks.push(lack),
+                    Finding::Met(place, expected) => step.relies_on.push((place, expected)),
+                }
+            }
             let (mut refused, others): (Vec<_>, Vec<_>) =
                 lacks.into_iter().partition(|lack| lack.is_refusal && lack.flag.is_some());
             refused.sort_by_key(|lack| !lack.is_certain);
@@ -65,18 +104,32 @@ impl Planner<'_> {
         }
     }
 
-    fn lacks_of(&self, step: &Step, facts: &Facts<'_>) -> Vec<Lack> {
+    fn findings(&self, step: &Step, facts: &Facts<'_>) -> Vec<Finding> {
         let old = step.starts_pods().then(|| self.context.old(step).ok()).flatten();
         let needs = old.filter(workloads::starts_pods).map(|old| workloads::needs(&old));
-        needs.into_iter().flatten().filter_map(|need| self.lack(step, need, facts)).collect()
+        needs.into_iter().flatten().filter_map(|need| self.judge(step, need, facts)).collect()
     }
 
-    fn lack(&self, step: &Step, Need { place, usage }: Need, facts: &Facts<'_>) -> Option<Lack> {
+    /// The volume with which a step creates a claim, unless any other will do as well.
+    fn planned_volume(&self, claim: &Step) -> Option<Expected> {
+        let is_bound = matches!(claim.binding, Some(Binding::Old | Binding::Recreated));
+        let is_needed = is_bound && claim.is_missing() && !self.context.accepts_empty_volumes();
+        volume_of(&is_needed.then(|| self.context.old(claim))?.ok()?).map(Expected::Volume)
+    }
+
+    fn judge(
+        &self,
+        step: &Step,
+        Need { place, usage }: Need,
+        facts: &Facts<'_>,
+    ) -> Option<Finding> {
         let (context, is_claim) = (&self.context, place.folder == CLAIMS);
         let is_excluded = match facts.planned.get(&place) {
             Some(other) if other.action == Action::Skip(MADE) => return None,
             Some(other) if matches!(other.action, Action::Skip(_)) => other.is_excluded(),
-            Some(other) if other.kept().is_none() || !is_claim => return None,
+            Some(other) if other.kept().is_none() || !is_claim => {
+                return Some(Finding::Met(place, self.planned_volume(other)?));
+            }
             _ => false,
         };
         let entry = context.state.get(&place);
@@ -96,8 +149,11 @@ impl Planner<'_> {
         let text = match lookup {
             Lookup::Found(present) if !present.is_terminating() => {
                 let reserved = || facts.reserved.get_or_init(|| self.reserved_volumes());
-                let claim = Some((&place, present)).filter(|_| is_claim && !is_mounted)?;
-                let volume = self.lost_volume(claim, reserved, facts.live)?;
+                let claim = Some((&place, present)).filter(|_| is_claim && !is_mounted);
+                let lost = claim.and_then(|claim| self.lost_volume(claim, reserved, facts.live));
+                let Some(volume) = lost else {
+                    return Some(Finding::Met(place, Expected::Uid(present.uid().to_owned())));
+                };
                 (is_of_files, is_refusal) = (true, true);
                 format!(
                     "is another PVC, which does not have the disk of its volume {}",
@@ -112,11 +168,11 @@ impl Planner<'_> {
             Lookup::Unreadable(why) => format!("cannot be read ({why})"),
         };
         let is_certain = !matches!(lookup, Lookup::Unreadable(_));
-        let flag = match is_of_files && context.reverts_to.is_none() {
+        let flag = match is_of_files {
             true => (!context.accepts_empty_volumes()).then_some("--lost-volumes empty"),
             false => (!context.options.keep_going).then_some("--keep-going"),
         };
-        Some(Lack { place, text, is_refusal, is_certain, flag })
+        Some(Finding::Lack(Lack { place, text, is_refusal, is_certain, flag }))
     }
 }
 

@@ -8,6 +8,7 @@ use super::Options;
 use super::cluster::{collection, member};
 use super::context::{Context, Request};
 use super::live::{self, Live};
+use super::needs::Expected;
 use super::planner::Planner;
 use super::present::Present;
 use super::rules::Stage;
@@ -69,6 +70,8 @@ pub struct Step {
     pub(super) serves_webhook: bool,
     /// The pods that must exist before it.
     pub(super) needs: Vec<Place>,
+    /// What its pods use, as the plan has seen it or will create it.
+    pub(super) relies_on: Vec<(Place, Expected)>,
     /// Set if it is blocked for what its pods need: what the cluster is known to lack.
     pub(super) lacks: Option<Vec<Place>>,
     /// What the operator must do so that the old object goes.
@@ -91,6 +94,7 @@ pub struct Plan<'a> {
     pub(super) risks: Vec<Risk>,
     /// The API server's words for a failed call of each webhook whose server is in the plan.
     pub(super) own_webhooks: BTreeSet<String>,
+    left_out: Vec<Place>,
 }
 
 impl Action {
@@ -192,20 +196,20 @@ impl<'a> Plan<'a> {
     ) -> Result<Plan<'a>, ApiError> {
         let (start, mut live) = (Planner::new(state, roots, request), Live::default());
         loop {
-            let Planner { steps, warnings, lacks_rights, context, risks, own_webhooks, .. } =
-                start.clone().decide(&live);
+            let plan = start.clone().decide(&live);
             if live.is_complete() {
                 return Ok(Plan {
-                    steps,
-                    warnings,
-                    lacks_rights,
-                    context,
+                    steps: plan.steps,
+                    warnings: plan.warnings,
+                    lacks_rights: plan.lacks_rights,
+                    context: plan.context,
                     client,
-                    risks,
-                    own_webhooks,
+                    risks: plan.risks,
+                    own_webhooks: plan.own_webhooks,
+                    left_out: plan.left_out,
                 });
             }
-            drop(steps);
+            drop(plan);
             let questions = live.take_questions();
             live.extend(live::read(client, &start.context, questions).await?);
         }
@@ -231,9 +235,15 @@ impl<'a> Plan<'a> {
     /// Those of them that get their old content if they are named with `--overwrite`.
     #[doc(hidden)]
     pub fn replaced(&self) -> impl Iterator<Item = &Place> {
-        let is_mendable = |live: &Present| live.untouched.is_none();
+        let is_mendable = |live: &Present| live.untouched.is_none() && live.is_replacement;
         let replaced = self.steps.iter().filter(|step| step.shortfall.is_some());
         replaced.filter(move |step| step.kept().is_some_and(is_mendable)).map(|step| &step.place)
+    }
+
+    /// What the command matches and the cluster lacks, but what returns only by name.
+    #[doc(hidden)]
+    pub fn left_out(&self) -> &[Place] {
+        &self.left_out
     }
 
     /// What must be undeleted before the blocked workloads can start.

@@ -24,6 +24,7 @@ pub(super) struct Planner<'a> {
     pub(super) lacks_rights: bool,
     pub(super) risks: Vec<Risk>,
     pub(super) own_webhooks: BTreeSet<String>,
+    pub(super) left_out: Vec<Place>,
     /// The objects outside of the scope that the backup cannot read.
     undecoded: Vec<Place>,
 }
@@ -42,6 +43,7 @@ impl<'a> Planner<'a> {
             lacks_rights: false,
             risks: Vec::new(),
             own_webhooks: BTreeSet::new(),
+            left_out: Vec::new(),
             undecoded: scope.unreadable,
         };
         let roots = HashSet::<&Place>::from_iter(roots);
@@ -91,6 +93,7 @@ impl<'a> Planner<'a> {
             self.check_rights(live);
             self.check_needs(live);
         }
+        self.find_left_out(live);
         self.warn_of_unsaved();
         self.find_webhook_servers();
         self.order_operators(live);
@@ -199,6 +202,7 @@ impl<'a> Planner<'a> {
             loses_network: false,
             serves_webhook: false,
             needs: Vec::new(),
+            relies_on: Vec::new(),
             lacks: None,
             advice: None,
             content: None,
@@ -302,8 +306,9 @@ impl<'a> Planner<'a> {
                     step.notes.push(note.to_owned());
                 }
                 _ if stays && !self.context.options.overwrite => {
-                    (step.notes, step.action) =
-                        (vec![format!("not compared: {reason}")], Action::Keep(Vec::new()));
+                    step.notes = vec![format!("not compared: {reason}")];
+                    step.action = Action::Keep(Vec::new());
+                    step.shortfall = present.and_then(|own| self.context.replacement(&step, own));
                 }
                 _ => {}
             }

@@ -29,6 +29,8 @@ pub(super) struct Present {
     pub(super) is_unfinished: bool,
     /// The backup's newest state has this version.
     pub(super) is_saved: bool,
+    /// It changes with each edit, but not with what controllers write.
+    pub(super) edit_digest: u64,
     /// Set if it is a claim with a volume.
     pub(super) volume: Option<Place>,
     /// The first fields in which it differs from the old object.
@@ -61,6 +63,7 @@ impl Present {
             is_begun: has_manager(live, MANAGER),
             is_unfinished: is_unfinished(live),
             is_saved: context.is_saved(place, live),
+            edit_digest: digest(&Controllers::default().edited_fields(live)),
             volume: volume_of(live),
             ..Present::default()
         };
@@ -72,12 +75,12 @@ impl Present {
             let all = workloads::needs(live).into_iter().map(|need| need.place);
             all.filter(|place| place.folder == CLAIMS && workloads::starts_pods(live)).collect()
         };
-        let essences = essence(old).zip(essence(live)).filter(|_| {
+        let digests = content_digest(old).zip(content_digest(live)).filter(|_| {
             is_other && !context.restored.contains(&(old.uid().to_owned(), live.uid().to_owned()))
         });
         Present {
             differences: fields::differences(old, live),
-            is_replacement: essences.is_some_and(|(old, new)| !differing(&old, &new).is_empty()),
+            is_replacement: digests.is_some_and(|(old, new)| old != new),
             is_uninstalled: helm::was_uninstalled(old, live),
             is_controlled: old.controller().or(live.controller()).is_some(),
             untouched: reason_not_to_overwrite(old, live),
@@ -113,9 +116,14 @@ pub(crate) fn digest(value: &Value) -> u64 {
     hasher.finish()
 }
 
-/// What an object must have in common with a deleted one to count as that one. It leaves out what
-/// the cluster allocates or counts. `None`: any object of its name counts, or its volume decides.
-pub(crate) fn essence(object: &Object) -> Option<Value> {
+/// What an object must have in common with a deleted one to count as that one. Lists and plans both
+/// go by this. `None`: any object of its name counts, or its volume decides.
+pub(crate) fn content_digest(object: &Object) -> Option<u64> {
+    compared_content(object).map(|content| digest(&fields::without_empty(content)))
+}
+
+/// The content without what the cluster allocates or counts.
+fn compared_content(object: &Object) -> Option<Value> {
     let mut own = match object.built_in_kind() {
         "PersistentVolume" => return Some(volumes::disk(object)),
         "PersistentVolumeClaim" | "ControllerRevision" => return None,

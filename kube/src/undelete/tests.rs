@@ -232,6 +232,12 @@ fn check_volumes(
 fn check_workloads(plan: &Planner<'_>, cluster: &Cluster) -> Result<(), TestCaseError> {
     let starts = |step: &&Step| step.is_missing() || step.action == Action::Overwrite;
     for need in plan.steps.iter().filter(starts).flat_map(|step| needs_of(&step.place)) {
+        // --keep-going accepts that pods wait, but never that they start on an empty disk.
+        let starts_empty = need.name == "data-db-0"
+            || !cluster.unreadable.contains(&need) && cluster.staying(&need).is_some();
+        if plan.context.options.keep_going && !(need.folder == CLAIMS && starts_empty) {
+            continue;
+        }
         // A workload waits for what the plan creates, and also for what it cannot create.
         let is_planned = plan.steps.iter().any(|step| {
             step.place == need
@@ -253,6 +259,7 @@ proptest! {
         policy in prop::sample::select(vec!["Delete", "Delete", "Recycle", "Retain"]),
         read_only in prop::option::weighted(0.2, prop::sample::select(vec![VOLUMES, CLAIMS])),
         (overwrite, recreates) in any::<(bool, bool)>(),
+        keep_going in prop::bool::weighted(0.2),
         reverts in prop::bool::weighted(0.2),
     ) {
         let backup = shop(policy);
@@ -270,7 +277,7 @@ proptest! {
         }
         let (old, saved) = (state(&backup), state(&newest.objects));
         let lost_volumes = recreates.then_some(LostVolumes::Recreate);
-        let options = Options { has_names: true, overwrite, lost_volumes, ..Options::default() };
+        let options = Options { has_names: true, overwrite, lost_volumes, keep_going, ..Options::default() };
         let mut request = Request { options, newest: Some(&saved), ..Request::default() };
         let workload = roots.iter().find(|root| {
             !needs_of(root).is_empty() && cluster.staying(root).is_some_and(|own| own["spec"]["replicas"] == 0)
@@ -371,6 +378,38 @@ fn no_workload_starts_on_another_disk_however_its_name_has_come_there() {
 }
 
 #[test]
+fn an_overwrite_holds_only_for_what_the_plan_has_shown() {
+    let (mut backup, db) = (shop("Retain"), place("statefulsets/db"));
+    let set = backup.get_mut(&db).unwrap();
+    set["spec"]["persistentVolumeClaimRetentionPolicy"] = json!({"whenScaled": "Delete"});
+    let (state, mut cluster) = (state(&backup), Cluster::of(&backup));
+    let shown = cluster.objects.get_mut(&db).unwrap();
+    shown["spec"]["minReadySeconds"] = 5.into();
+    let replicas = json!({"f:spec": {"f:replicas": {}}});
+    shown["metadata"]["managedFields"] =
+        json!([{"manager": "kube-controller-manager", "fieldsV1": replicas}]);
+    let options = Options { has_names: true, overwrite: true, ..Options::default() };
+    let request = Request { options, newest: Some(&state), ..Request::default() };
+    let plan = cluster.plan(&state, std::slice::from_ref(&db), request);
+    let step = plan.steps.iter().find(|step| step.place == db).unwrap();
+    assert!(step.action == Action::Overwrite && plan.warnings[0].contains("lacks the present"));
+    for (pointer, value, holds) in [
+        ("/status/replicas", 0, true),
+        ("/spec/minReadySeconds", 6, false),
+        // An autoscaler has added pods, whose claims the overwrite would have deleted.
+        ("/spec/replicas", 3, false),
+        ("/spec/replicas", 0, true),
+    ] {
+        let mut now = cluster.objects[&db].clone();
+        *now.pointer_mut(pointer).unwrap() = value.into();
+        let now = Object::read(b"", now.to_string().as_bytes(), 1, &Reader::default().keyring);
+        let now =
+            present::Present::of(&plan.context, &db, state.object(&db).as_ref(), &now.unwrap());
+        assert_eq!(plan.context.may_overwrite(step, &now), holds, "{pointer} {value}");
+    }
+}
+
+#[test]
 fn what_is_written_by_hand_counts_as_replaced_whatever_its_kind() {
     let job = |image| json!({"spec": {"template": {"spec": {"containers": [{"image": image}]}}}});
     let addresses = |ip| json!({"subsets": [{"addresses": [{"ip": ip}]}]});
@@ -381,7 +420,7 @@ fn what_is_written_by_hand_counts_as_replaced_whatever_its_kind() {
     ] {
         let [old, new] = [old, new].map(|mut json| {
             (json["kind"], json["apiVersion"]) = (kind.into(), version.into());
-            present::essence(&json.into()).unwrap()
+            present::content_digest(&json.into()).unwrap()
         });
         assert_ne!(old, new);
     }

@@ -22,7 +22,7 @@ impl Search<'_> {
     ///
     /// Also gives the newest state, if it was read or an overwrite needs it.
     #[doc(hidden)]
-    pub async fn settle(
+    pub async fn follow_reused_names(
         &self,
         choice: Choice,
         client: &Client,
@@ -36,7 +36,7 @@ impl Search<'_> {
                 || self.loss(&choice, &later, client).await?.is_some();
             if !has_lost {
                 let mut earlier = self.before(choice.undone, None, None).await?;
-                earlier.is_of_earlier_life = true;
+                earlier.was_created_again = true;
                 return Ok((earlier, Some(choice.state)));
             }
         }
@@ -58,11 +58,12 @@ impl Search<'_> {
     ) -> Result<Option<String>, SearchError> {
         // A broad selection means the objects that match, not what is in them.
         let is_named = self.selection.has_names() || self.helm_release.is_some();
-        let named =
-            if is_named && matches!(self.when, When::Last) { &choice.roots[..] } else { &[] };
+        // What the present objects of those names have lost was looked for before an earlier
+        // deletion was chosen.
+        let is_present = matches!(self.when, When::Last) && !choice.was_created_again;
+        let named = if is_named && is_present { &choice.roots[..] } else { &[] };
         let holders = Holders::new(plan, named, &choice.state);
         let mut losses = match self.when {
-            _ if choice.is_of_earlier_life => return Ok(None),
             When::Moment(_) => return Ok(None),
             // A namespace returns from its first deletion, without what only a later one took.
             When::Between(period) => choice.parts_in(period, plan),

@@ -56,10 +56,12 @@ pub struct Choice {
     pub(super) nearby: Vec<Trace>,
     /// The same for the objects that return only by name.
     unnamed: Vec<Trace>,
+    /// Those of them that went in the chosen period, and match the command.
+    pub(super) left_out: Vec<Trace>,
     /// The last deletions of named objects that it does not undo, and that others have replaced.
     pub(super) replaced: Vec<Trace>,
     /// Its roots were created again after its deletions, and have lost nothing since.
-    pub(super) is_of_earlier_life: bool,
+    pub(super) was_created_again: bool,
     /// See [`Timeline::restored`].
     restored: HashSet<(String, String)>,
     moments: Moments,
@@ -74,6 +76,11 @@ pub fn period_options(marks: impl IntoIterator<Item = Mark>) -> Vec<String> {
     vec!["--since".to_owned(), time(period.since_ms), "--until".to_owned(), time(period.until_ms)]
 }
 
+fn unplanned<'t>(traces: &'t [Trace], plan: &Plan<'_>) -> Vec<&'t Trace> {
+    let planned = BTreeSet::from_iter(plan.steps.iter().map(|step| &step.place));
+    traces.iter().filter(|trace| !planned.contains(&trace.place)).collect()
+}
+
 impl Choice {
     /// What a plan is made with. `newest` is the backup's newest state.
     #[doc(hidden)]
@@ -82,12 +89,9 @@ impl Choice {
         (request.options, request.newest) = (options, newest);
         request.undoes_deletions = !self.deletions.is_empty();
         request.restored.clone_from(&self.restored);
+        request.left_out =
+            self.left_out.iter().map(|own| (own.place.clone(), own.fate())).collect();
         request
-    }
-
-    fn unplanned(&self, plan: &Plan<'_>) -> Vec<&Trace> {
-        let planned = BTreeSet::from_iter(plan.steps.iter().map(|step| &step.place));
-        self.nearby.iter().filter(|trace| !planned.contains(&trace.place)).collect()
     }
 
     fn holds(&self, trace: &Trace) -> bool {
@@ -97,13 +101,14 @@ impl Choice {
     /// What was deleted from its namespaces, definitions and releases in a period, and is left out.
     pub(super) fn parts_in(&self, period: Period, plan: &Plan<'_>) -> Vec<Trace> {
         let is_part = |trace: &&Trace| period.overlaps(trace.began.served) && self.holds(trace);
-        self.unplanned(plan).into_iter().filter(is_part).cloned().collect()
+        unplanned(&self.nearby, plan).into_iter().filter(is_part).cloned().collect()
     }
 
     /// Says what else went around the same time and is not in a plan, and gives the options that
     /// return all of it.
     pub fn nearby(&self, plan: &Plan<'_>) -> Option<(String, Vec<String>)> {
-        let (others, is_part) = (self.unplanned(plan).into_iter(), |own: &&Trace| self.holds(own));
+        let (others, is_part) =
+            (unplanned(&self.nearby, plan).into_iter(), |own: &&Trace| self.holds(own));
         let example = others.clone().find(is_part).or(others.clone().next())?;
         let parts = match others.clone().filter(is_part).count() {
             0 => String::new(),
@@ -122,9 +127,7 @@ impl Choice {
     /// Says what went around the same time, and is neither in a plan nor in that of a period.
     #[doc(hidden)]
     pub fn nearby_by_name(&self, plan: &Plan<'_>) -> Option<String> {
-        let planned = BTreeSet::from_iter(plan.steps.iter().map(|step| &step.place));
-        let others =
-            Vec::from_iter(self.unnamed.iter().filter(|own| !planned.contains(&own.place)));
+        let others = unplanned(&self.unnamed, plan);
         Some(format!(
             "this plan leaves out {} that may have been deleted on purpose at about the same time, \
              such as {}; `holdfast kube deleted` lists each with its command",
@@ -159,6 +162,14 @@ impl Choice {
             [naming(&places), past.options_before(mark), vec!["--overwrite".to_owned()]].concat()
         };
         groups.into_iter().map(words).collect()
+    }
+
+    /// The words of the commands for the objects that a period leaves out, and that the cluster lacks.
+    #[doc(hidden)]
+    pub fn commands_by_name(&self, plan: &Plan<'_>, past: &Past<'_>) -> Vec<Vec<String>> {
+        let lacking = BTreeSet::from_iter(plan.left_out());
+        let traces = self.left_out.iter().filter(|trace| lacking.contains(&trace.place));
+        traces.map(|own| [naming(&[&own.place]), past.options_before(own.began)].concat()).collect()
     }
 
     /// The warning of the first of these deletions that is not undone.
@@ -251,8 +262,9 @@ impl Search<'_> {
             undone: Vec::new(),
             nearby: owned(choice::nearby(&all, earliest, latest)),
             unnamed: owned(choice::nearby_by_name(&all, earliest, latest)),
+            left_out: Vec::new(),
             replaced: Vec::new(),
-            is_of_earlier_life: false,
+            was_created_again: false,
             restored: timeline.restored().collect(),
             base: base_mark,
             state,

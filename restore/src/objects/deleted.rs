@@ -1,5 +1,7 @@
 //! The list of deletions of objects, and the commands that undo them.
 
+use std::collections::BTreeSet;
+
 use holdfast_kube::deletions::{Deletion, Fate, GoneIn, Pause, Timeline, Trace, choice};
 use holdfast_kube::layout::{CLAIMS, NAMESPACES, Place, VOLUMES};
 use holdfast_kube::print::{release_title, title, type_name};
@@ -56,15 +58,36 @@ pub async fn read(past: &Past<'_>, reader: &Reader, since_ms: i64) -> Result<Tim
     past.search(&listed(reader), Window::since(since_ms), |_| true).await
 }
 
-/// The volumes whose disks go with a deletion since `since_ms`, or with one that has not ended.
+/// The disks that Kubernetes is about to destroy.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct DisksAtRisk {
+    /// How many there are.
+    pub count: usize,
+    /// Whether the deletion of a claim has ended before the time that was searched.
+    pub has_older: bool,
+    /// Set if there may be more.
+    pub warning: Option<String>,
+}
+
+fn unreadable_volumes(timeline: &Timeline) -> Option<String> {
+    let count = Some(timeline.unreadable_volumes()).filter(|count| *count > 0)?;
+    let volumes = text::count(count, "volume");
+    Some(format!(
+        "{volumes} cannot be read, so a disk at risk may be missing; `holdfast kube get pv` says why"
+    ))
+}
+
+/// Finds those disks, with the deletions since `since_ms` and those that have not ended.
 /// `None`: no claim, volume or namespace was written since `known_ms`, so the last answer holds.
 #[doc(hidden)]
-pub async fn volumes_at_risk(
+pub async fn disks_at_risk(
     past: &Past<'_>,
     reader: &Reader,
     since_ms: i64,
     known_ms: Option<i64>,
-) -> Result<Option<Vec<Place>>, PointError> {
+) -> Result<Option<DisksAtRisk>, PointError> {
     let wanted = Wanted::objects(&reader.layout, |[folder, ..]| {
         [CLAIMS, VOLUMES, NAMESPACES].contains(&folder)
     });
@@ -77,7 +100,10 @@ pub async fn volumes_at_risk(
         }
     }
     let timeline = past.timeline(&wanted, Window::since(since_ms)).await?;
-    Ok(Some(timeline.volumes_at_risk(timeline.traces()).into_iter().cloned().collect()))
+    let recent = BTreeSet::from_iter(timeline.volumes_at_risk(timeline.traces()));
+    let older = timeline.released_volumes().iter().filter(|own| !recent.contains(own)).count();
+    let warning = unreadable_volumes(&timeline);
+    Ok(Some(DisksAtRisk { count: recent.len() + older, has_older: older > 0, warning }))
 }
 
 impl<'a> Listing<'a> {
@@ -90,6 +116,7 @@ impl<'a> Listing<'a> {
     ) -> Listing<'a> {
         let mut warnings = past.gaps(Window::since(since_ms).period);
         warnings.extend(past.damage());
+        warnings.extend(unreadable_volumes(timeline));
         let unreadable = timeline.traces().filter(|trace| trace.is_unreadable()).count();
         warnings.extend((unreadable > 0).then(|| {
             format!(
@@ -262,6 +289,9 @@ fn since(deletion: &Deletion<'_>) -> String {
         _ if fates.contains(&Fate::Missing) => " (created and deleted again since)".to_owned(),
         [Fate::Replaced] if deletion.release().is_some() => " (replaced by another release)".into(),
         [Fate::Replaced] if replaced == 1 && lacking.len() == 1 => " (replaced by another)".into(),
+        _ if lacking.is_empty() && count(|trace| trace.fate() == Fate::Unknown) > 0 => {
+            " (exists again, perhaps with other content)".to_owned()
+        }
         _ if lacking.is_empty() => " (exists again)".to_owned(),
         _ => format!(" (created again, but without {})", lacking.join(" and ")),
     }

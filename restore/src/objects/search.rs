@@ -172,7 +172,9 @@ impl Search<'_> {
         let (covers, past) = (self.covers(targets), &self.past);
         let all = past.search(&listed(self.reader), Window::around(period), |_| true).await?;
         let is_meant = |trace: &Trace| covers(trace.place.parts()) && self.matches(trace);
-        let roots = choice::between(&group(all.traces()), period, !named.is_empty(), is_meant);
+        let deletions = group(all.traces());
+        let roots = choice::between(&deletions, period, !named.is_empty(), is_meant);
+        let left_out = owned(choice::left_out(&deletions, period, is_meant));
         let (roots, unknown): (Vec<_>, Vec<_>) =
             roots.into_iter().partition(|root| root.has_whole_version());
         let unknown =
@@ -185,11 +187,20 @@ impl Search<'_> {
         let is_inexact = roots.iter().any(|root| !period.contains(root.began.served));
         self.warn_if(is_inexact, "some deletions in this plan may have begun outside of that time");
         let absent = named.iter().find(|place| roots.iter().all(|root| root.place != **place));
+        if let Some(first) = left_out.first().filter(|_| roots.is_empty() && absent.is_none()) {
+            return refuse(format!(
+                "what was deleted in that time may have gone on purpose, and returns only by name, \
+                 such as {}; `holdfast kube deleted` lists each with its command",
+                title(&first.place)
+            ));
+        }
         if roots.is_empty() || absent.is_some() {
             let what = absent.map_or("a matching object".to_owned(), title);
             return refuse(format!("the backup has no deletion of {what} in that time; {LISTED}"));
         }
-        self.before(owned(roots), None, Some(all)).await
+        let mut choice = self.before(owned(roots), None, Some(all)).await?;
+        choice.left_out = left_out;
+        Ok(choice)
     }
 
     /// The last deletion of each named object. One that exists is taken from the newest state.

@@ -58,12 +58,6 @@ pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode
     if routine > 0 {
         errln!("Not shown: {} by controllers; --all lists them.", text::count(routine, "deletion"));
     }
-    if shown.iter().flat_map(|one| one.traces()).any(|trace| trace.exists && trace.is_unreadable())
-    {
-        errln!(
-            "What exists again may have other content, since the deleted object cannot be read."
-        );
-    }
     print_end(&past, warnings);
     Ok(ExitCode::SUCCESS)
 }

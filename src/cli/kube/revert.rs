@@ -13,7 +13,7 @@ use holdfast_kube::print::{plain, title};
 use holdfast_kube::resources::Resource;
 use holdfast_kube::revert::{Live, MANAGER, Outcome, Revert};
 use holdfast_kube::selection::Selection;
-use holdfast_kube::undelete::{self, Action, Plan};
+use holdfast_kube::undelete::{self, Action, LostVolumes, Options, Plan};
 use holdfast_kube::{Object, State};
 use holdfast_restore::objects::edits::{self, Edit};
 use holdfast_restore::point;
@@ -49,6 +49,9 @@ pub(crate) struct RevertArguments {
     /// Write the old version although the cluster lacks something that its pods use
     #[arg(long)]
     keep_going: bool,
+    /// With `empty`, write it although its pods would start without the files of their volumes
+    #[arg(long, value_name = "WHAT", value_parser = ["empty"])]
+    lost_volumes: Option<String>,
     /// Print the diff and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -205,8 +208,12 @@ pub(super) async fn run(arguments: &RevertArguments) -> anyhow::Result<ExitCode>
     arguments.output.say(format_args!("From revision {revision} ({reason}).\nInto {destination}."));
     let needs = subject.needs_of(&old, (chosen, revision)).await?;
     let revert = live.plan(old).await.with_context(failed)?;
-    let judged =
-        revert.judge(needs.as_ref().unwrap_or(&state), &subject.place, arguments.keep_going);
+    let options = Options {
+        keep_going: arguments.keep_going,
+        lost_volumes: arguments.lost_volumes.as_ref().map(|_| LostVolumes::Empty),
+        ..Options::default()
+    };
+    let judged = revert.judge(needs.as_ref().unwrap_or(&state), &subject.place, options);
     let plan = judged.await.with_context(failed)?;
     let proposal = Proposal { revert, plan, revision, edit, undo };
     let mut result = carry_out(arguments, &name, proposal).await?;
@@ -314,6 +321,9 @@ async fn carry_out(
         ("planned", revert.overridden().is_empty())
     } else {
         confirm("Go on?", arguments.yes)?;
+        if let Err(reason) = proposal.plan.check_needs_again().await {
+            bail!("cannot revert {name}: {}", plain(&reason));
+        }
         proposal
             .undo
             .iter()

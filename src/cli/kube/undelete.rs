@@ -29,6 +29,8 @@ use std::time::Duration;
 /// The most commands that are printed for one purpose.
 const MAX_COMMANDS: usize = 10;
 const EMPTIED: &str = "What you named exists, but not all that it had.";
+const LEFT_OUT: &str = "Something of that time is still missing, and returns only by name; \
+    --exclude accepts that.";
 const BLIND: &str = "Nothing of this state is missing, but the backup may lack the deletion that you \
     mean. If it has a moment before that, choose it with --time or --revision.";
 const UNRECORDED: &str = "the backup does not have this deletion, so it may lack what was changed \
@@ -202,7 +204,7 @@ async fn undelete(
     let destination = arguments.cluster.destination(client, &choice.state, &choice.roots).await?;
     search.check_is_newest(&choice, client, arguments.options(search, &choice)).await?;
     let options = arguments.options(search, &choice);
-    let (choice, newest) = search.settle(choice, client, options).await?;
+    let (choice, newest) = search.follow_reused_names(choice, client, options).await?;
     let request = choice.request(arguments.options(search, &choice), newest.as_ref());
     let mut plan = Plan::of(&choice.state, &choice.roots, client, request).await?;
     let loss = search.loss(&choice, &plan, client).await?;
@@ -211,6 +213,7 @@ async fn undelete(
 
     search.doubt(&search.past.damage());
     let doubt = loss.as_ref().map(|_| EMPTIED).or(search.is_blind.get().then_some(BLIND));
+    let doubt = doubt.or(plan.left_out().first().map(|_| LEFT_OUT));
     plan.warnings.extend(search.warnings.take().into_iter().chain(loss));
     if matches!(search.when, When::Last) && choice.has_unrecorded(&plan) {
         plan.warnings.push(UNRECORDED.to_owned());
@@ -236,13 +239,20 @@ async fn undelete(
     plan.warnings.extend(by_name);
     say(&format!("Into {destination}.\n{plan}"));
 
-    let (report, is_whole) = carry_out(arguments, &plan, doubt, replaced.is_empty()).await?;
-    let overwrites = choice.overwrites(&plan, &search.past).into_iter().take(MAX_COMMANDS);
-    let overwrites = overwrites.map(|words| undelete_command(&[words, flags.clone()].concat()));
-    let (lacking, overwrites) = (commands_for_needs(&plan, &flags), Vec::from_iter(overwrites));
+    let (report, mut is_whole) = carry_out(arguments, &plan, doubt, replaced.is_empty()).await?;
+    // A period alone does not ask for what may have gone on purpose, but a type does.
+    is_whole &= plan.left_out().is_empty() || !search.selection.has_types();
+    let commands = |all: Vec<Vec<String>>| {
+        let command = |words| undelete_command(&[words, flags.clone()].concat());
+        Vec::from_iter(all.into_iter().take(MAX_COMMANDS).map(command))
+    };
+    let lacking = commands_for_needs(&plan, &flags);
+    let overwrites = commands(choice.overwrites(&plan, &search.past));
+    let left_out = commands(choice.commands_by_name(&plan, &search.past));
     for (purpose, commands) in [
         ("To bring back what the blocked workloads need:", &lacking),
         ("To give what was replaced its old content:", &overwrites),
+        ("To bring back what may have been deleted on purpose:", &left_out),
     ] {
         if !commands.is_empty() {
             say(&format!("{purpose}\n  {}", commands.join("\n  ")));
@@ -251,7 +261,7 @@ async fn undelete(
     if arguments.output == Output::Json {
         let mut result = json!({"revision": choice.state.revision, "server": plain(client.config().server()),
             "warnings": plan.warnings, "plan": plan.to_json(), "ok": is_whole});
-        result["commands"] = [lacking, overwrites].concat().into();
+        result["commands"] = [lacking, overwrites, left_out].concat().into();
         if let Some(report) = report {
             result["result"] = report.to_json();
         }

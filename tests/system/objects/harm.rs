@@ -7,22 +7,22 @@ const SNAPSHOTS: &str = "snapshot.storage.k8s.io";
 const RETAINED: &str = "retained   persistentvolume";
 
 impl Cluster<'_> {
-    fn each(&self, lines: &[&str]) {
+    pub(super) fn each(&self, lines: &[&str]) {
         for line in lines {
             self.kubectl(line);
         }
     }
 
-    fn merge(&self, object: &str, patch: &Value) {
+    pub(super) fn merge(&self, object: &str, patch: &Value) {
         self.kubectl(&format!("patch {object} --type merge -p {patch}"));
     }
 
-    fn field(&self, objects: &str, path: &str) -> String {
+    pub(super) fn field(&self, objects: &str, path: &str) -> String {
         self.kubectl(&format!("get {objects} -o jsonpath={{{path}}}"))
     }
 
     /// Waits until a field has exactly this text.
-    async fn becomes(&self, objects: &str, path: &str, text: &str) {
+    pub(super) async fn becomes(&self, objects: &str, path: &str, text: &str) {
         self.until(&format!("get {objects} -o jsonpath=<{{{path}}}>"), &format!("<{text}>")).await;
     }
 
@@ -43,7 +43,7 @@ impl Cluster<'_> {
     }
 
     /// A claim, and a volume of the same name with the policy Delete.
-    async fn bound_claim(&self, namespace: &str, name: &str) {
+    pub(super) async fn bound_claim(&self, namespace: &str, name: &str) {
         let (storage, modes) = (json!({"storage": "1Gi"}), ["ReadWriteOnce"]);
         self.create(&json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name},
             "spec": {"capacity": storage, "accessModes": modes, "persistentVolumeReclaimPolicy": "Delete",
@@ -55,7 +55,7 @@ impl Cluster<'_> {
     }
 
     /// Its pods belong to no node, and have the image `NAME:1`.
-    fn workload(&self, kind: &str, name: &str, mut spec: Value) {
+    pub(super) fn workload(&self, kind: &str, name: &str, mut spec: Value) {
         let labels = json!({"app": name});
         let pod = json!({"containers": [{"name": "c", "image": format!("{name}:1")}], "tolerations": [{"operator": "Exists"}]});
         spec["selector"] = json!({"matchLabels": labels});
@@ -303,8 +303,17 @@ async fn what_is_refused_or_replaced_is_mended_by_the_printed_command() {
 
     let node = |name: &str| json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}, "spec": {"podCIDR": "10.9.0.0/24"}});
     cluster.create(&node("w2"));
-    cluster.kubectl("delete node w2");
+    cluster.each(&[
+        "create cm first",
+        "create cm second",
+        "delete node w2",
+        "delete cm first second",
+    ]);
     cluster.create(&node("w3"));
+    let of_type =
+        failure(&cluster.undelete("nodes,cm --since 1h --exclude cm/second --wait 1s").await);
+    assert_has(&of_type, &["restored   configmap default/first", "undelete node/w2 --revision"]);
+    assert_has(&out(cluster.undelete("--since 1h --wait 1s").await), &["undelete node/w2"]);
     assert_has(&out(cluster.undelete("node/w2 --wait 1s").await), &["since node w3 has it"]);
     assert_eq!(cluster.field("node/w2", ".spec.podCIDR"), "");
 }

@@ -536,7 +536,7 @@ pub(super) async fn planned(site: &Site, objects: &str) -> Value {
 const NO_CLUSTER: &str = "may not be the cluster";
 
 /// What an undelete in the namespace `n` says before it fails for lack of a cluster.
-async fn undelete(site: &Site, objects: &str) -> String {
+pub(super) async fn undelete(site: &Site, objects: &str) -> String {
     let server = format!("https://127.0.0.1:{}", free_ports().client);
     let config = json!({"current-context": "t", "clusters": [{"name": "t", "cluster": {"server": server}}],
         "contexts": [{"name": "t", "context": {"cluster": "t", "user": "t"}}],

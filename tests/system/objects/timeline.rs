@@ -1,11 +1,13 @@
 //! The deletions that are read from a vault, compared with a model, and what the commands that
 //! `deleted` prints bring back.
 
-use super::history::{config_map, gone, object, owned_by, planned, terminating};
+use super::history::{config_map, gone, object, owned_by, planned, terminating, undelete};
 use super::*;
 use crate::daemon::logged::{delete, grant};
 use crate::daemon::recorded::{Recorded, between_ms, json as printed_json, warnings};
+use crate::fleet::console_command;
 use holdfast_api::etcdserverpb::request_op::Request;
+use holdfast_tests::console::Console;
 use holdfast_tests::objects::Random;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -242,6 +244,62 @@ async fn a_disk_that_can_still_be_saved_is_listed_whenever_its_deletion_began() 
         &table,
         &["AT RISK: the disk of volume a-old", "configmap c/held (still terminating)"],
     );
+}
+
+#[tokio::test]
+async fn the_console_shows_an_old_risk_and_says_if_it_cannot_read_the_volumes() {
+    let mut timed = Timed::start().await;
+    let spec = json!({"persistentVolumeReclaimPolicy": "Delete",
+        "claimRef": {"namespace": "a", "name": "data", "uid": "data"}});
+    let volume = |phase: &str| {
+        let fields = json!({"spec": spec, "status": {"phase": phase}});
+        object("persistentvolumes/disk", "PersistentVolume", fields)
+    };
+    let (claim, fields) =
+        ("persistentvolumeclaims/a/data", json!({"spec": {"volumeName": "disk"}}));
+    timed.at(0, [volume("Bound"), object(claim, "PersistentVolumeClaim", fields)]).await;
+    timed.at(10, [gone(claim), volume("Released")]).await;
+    timed.at(200_000, [put("/registry/persistentvolumes/b", "k8s:enc:aescbc:v1:key:x", 0)]).await;
+    let site = &timed.log.site;
+    let console = Console::logged_in(console_command(site, &site.on_vault(&["console"]))).await;
+    let page = console.shows("/", "1 disk at risk").await;
+    assert_has(&page, &["deletions?since=all", "1 volume cannot be read"]);
+}
+
+#[tokio::test]
+async fn a_period_is_not_called_whole_without_what_returns_only_by_name() {
+    let mut timed = Timed::start().await;
+    let secret = |name: &str, fields| object(&format!("secrets/n/{name}"), "Secret", fields);
+    let namespace = object("namespaces/n", "Namespace", json!({}));
+    timed.at(0, [namespace, secret("ca", owned_by("operator")), secret("own", json!({}))]).await;
+    timed.at(100, [gone("secrets/n/ca")]).await;
+    timed.at(200, [gone("secrets/n/own")]).await;
+    let time = |second: i64| jiff::Timestamp::from_millisecond(timed.start_ms + second * 1000);
+    let [start, between, end] = [50, 150, 250].map(|second| time(second).unwrap());
+    let period = format!("--since {start} --until {end}");
+    assert_has(&timed.plan(&period).await["commands"].to_string(), &["undelete secret/ca -n n"]);
+    let alone = undelete(&timed.log.site, &format!("--since {start} --until {between}")).await;
+    assert_has(&alone, &["secret n/ca", "only by name"]);
+
+    timed.at(300, [secret("own", json!({}))]).await;
+    assert_eq!(timed.plan(&period).await["ok"], false);
+    assert_eq!(timed.plan(&format!("{period} --exclude secret/ca")).await["ok"], true);
+}
+
+#[tokio::test]
+async fn an_object_that_cannot_be_decrypted_does_not_count_as_back() {
+    let mut timed = Timed::start().await;
+    let sealed =
+        |text: &str| put("/registry/secrets/a/db", &format!("k8s:enc:aescbc:v1:k:{text}"), 0);
+    timed.at(0, [object("namespaces/a", "Namespace", json!({})), sealed("first")]).await;
+    timed.at(100, [gone("secrets/a/db")]).await;
+    timed.at(110, [object("secrets/a/db", "Secret", json!({"data": {"password": "bmV3"}}))]).await;
+    let listed = printed_json(&timed.log.site, "kube deleted").await;
+    assert_eq!(listed[0]["deleted"][0]["state"], "unknown");
+    assert_has(&listed[0]["summary"].to_string(), &["perhaps with other content"]);
+    let plan = timed.plan("secret/db -n a").await;
+    assert_eq!(plan["ok"], false);
+    assert_has(&plan["plan"].to_string(), &["cannot be compared"]);
 }
 
 #[tokio::test]

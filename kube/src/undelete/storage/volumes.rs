@@ -282,7 +282,7 @@ impl Planner<'_> {
                 volume.name
             );
             let step = &mut self.steps[at];
-            if is_bound || self.context.options.lost_volumes == Some(LostVolumes::Empty) {
+            if is_bound || self.context.accepts_empty_volumes() {
                 self.warnings.push(format!("{}: {text}", title(&step.place)));
             } else if step.is_missing() {
                 step.action = Action::Blocked(format!("{text}, and {EMPTY}"));
