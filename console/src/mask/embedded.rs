@@ -83,8 +83,9 @@ fn private_keys(text: &str) -> Vec<Range<usize>> {
 pub(super) fn url_passwords(text: &str) -> Vec<Range<usize>> {
     let in_word = |(start, word): (usize, &str)| {
         // The digest of an image, as in `oci://host/name:1@sha256:…`, is no host.
-        let (before, host) =
-            word.rsplit_once("@sha256:").map_or(word, |parts| parts.0).rsplit_once('@')?;
+        let (at, _) =
+            word.rmatch_indices('@').find(|(at, _)| !word[*at..].starts_with("@sha256:"))?;
+        let (before, host) = (&word[..at], &word[at + 1..]);
         let after = |from: usize, sign: &str| Some(from + before[from..].find(sign)? + sign.len());
         let secret = match after(0, "://") {
             Some(user) => after(user, ":").or_else(|| {
@@ -240,13 +241,12 @@ fn secret_field(line: &str, has_targets: bool, is_file: bool) -> Option<(usize, 
     })
 }
 
-/// Whether a text begins like the tag of an image: with `latest`, `1.2` or `v1.2`.
+/// Whether a text begins with the tag of an image, such as `latest`, `1.2` or `v1.2-alpine`.
 fn is_image_tag(text: &str) -> bool {
-    let number = text.strip_prefix('v').unwrap_or(text);
-    let rest = number.trim_start_matches(|letter: char| letter.is_ascii_digit());
-    let is_version = rest.len() < number.len()
-        && rest.strip_prefix('.').is_some_and(|minor| minor.starts_with(char::is_numeric));
-    is_version || text.starts_with("latest")
+    let tag = text.split(['-', '@', ' ', ',', '"', '\'', '\\']).next().unwrap_or_default();
+    let version = tag.strip_prefix('v').unwrap_or(tag);
+    tag == "latest"
+        || version.contains('.') && version.split('.').all(|part| part.parse::<u16>().is_ok())
 }
 
 /// Whether a field has one plain word, as in `env: prod`, and not variables.

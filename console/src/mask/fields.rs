@@ -159,7 +159,9 @@ impl<'a> Node<'a> {
             }
             // Only in a volume is `key` sure to be the name of an entry, and not a key itself.
             _ => self.map(|name, field| {
-                match is_reference(name) || (own_name, name) == ("secret", "items") {
+                let is_volume =
+                    (own_name, name) == ("secret", "items") && field.own[0]["path"].is_string();
+                match is_reference(name) || is_volume {
                     true => field.without_known(name),
                     false => field.without_credentials(name),
                 }

@@ -97,8 +97,8 @@ impl<'a> Holders<'a> {
             for root in deletion.roots.iter().filter(|_| !deletion.is_routine) {
                 let is_back = root.successor().is_some();
                 let is_lost = |trace: &&Trace| {
-                    // An owner that is back makes its pods and the like anew.
-                    !(is_back && (trace.is_routine() || root.trace.is_uninstall))
+                    // An owner makes its pods and the like anew, or is a loss itself.
+                    !(trace.is_routine() || is_back && root.trace.is_uninstall)
                         && holders
                             .iter()
                             .any(|own| own.had(trace) && (with_own || !own.ends_with(root.trace)))

@@ -127,7 +127,21 @@ pub(super) fn content(object: &Object) -> Value {
     let mut content = portable(object);
     remove(&mut content, "", &["apiVersion"]);
     remove(&mut content, "/metadata", &["finalizers"]);
+    if let Some(fields) = content.as_object_mut().filter(|_| object.built_in_kind().is_empty()) {
+        let own = fields.iter_mut().filter(|(name, _)| *name != "metadata");
+        own.for_each(|(_, field)| mark_empty_maps(field));
+    }
     content
+}
+
+/// In a custom resource an empty map is a value, as in `selfSigned: {}`.
+fn mark_empty_maps(value: &mut Value) {
+    match value {
+        Value::Object(fields) if fields.is_empty() => *value = "{}".into(),
+        Value::Object(fields) => fields.values_mut().for_each(mark_empty_maps),
+        Value::Array(items) => items.iter_mut().for_each(mark_empty_maps),
+        _ => {}
+    }
 }
 
 fn compare(old: &Value, new: &Value, field: &mut Field, found: &mut Vec<Field>) {

@@ -10,10 +10,11 @@ use std::collections::HashMap;
 use super::live::{Live, Lookup};
 use super::plan::{Action, Step};
 use super::planner::Planner;
+use super::present::content_digest;
 use super::rules::MADE;
 use super::storage::volumes::Reservations;
-use super::storage::{Binding, volume_of};
 use super::workloads::{self, Need, Use};
+use super::{is_unfinished, volume_of};
 use crate::Object;
 use crate::layout::{CLAIMS, Place};
 use crate::print::title;
@@ -39,19 +40,25 @@ struct Lack {
 pub(super) enum Expected {
     /// It exists with this UID.
     Uid(String),
-    /// It is a claim that the plan creates with this volume.
-    Volume(Place),
+    /// The plan creates it. An object that someone else creates first must have this volume and
+    /// content, as far as they are set.
+    Created { volume: Option<Place>, content_digest: Option<u64> },
 }
 
 impl Expected {
     /// Whether a workload may be written while its need is `live`.
     pub(super) fn holds(&self, live: Option<&Object>, workload: &Place) -> bool {
-        match (self, live) {
-            (_, Some(live)) if live.is_terminating() => false,
+        match (self, live.filter(|live| !live.is_terminating())) {
             (Expected::Uid(uid), live) => live.is_some_and(|live| live.uid() == uid),
-            (Expected::Volume(volume), Some(live)) => volume_of(live).as_ref() == Some(volume),
-            // Pods wait for a claim, but a StatefulSet makes an empty one.
-            (Expected::Volume(_), None) => workload.folder != "statefulsets",
+            (Expected::Created { .. }, Some(live)) if is_unfinished(live) => true,
+            (Expected::Created { volume, content_digest: digest }, Some(live)) => {
+                (volume.is_none() || *volume == volume_of(live))
+                    && (digest.is_none() || *digest == content_digest(live))
+            }
+            // Pods wait for what is not there yet, but a StatefulSet makes an empty claim.
+            (Expected::Created { volume, .. }, None) => {
+                volume.is_none() || workload.folder != "statefulsets"
+            }
         }
     }
 }
@@ -110,11 +117,18 @@ impl Planner<'_> {
         needs.into_iter().flatten().filter_map(|need| self.judge(step, need, facts)).collect()
     }
 
-    /// The volume with which a step creates a claim, unless any other will do as well.
-    fn planned_volume(&self, claim: &Step) -> Option<Expected> {
-        let is_bound = matches!(claim.binding, Some(Binding::Old | Binding::Recreated));
-        let is_needed = is_bound && claim.is_missing() && !self.context.accepts_empty_volumes();
-        volume_of(&is_needed.then(|| self.context.old(claim))?.ok()?).map(Expected::Volume)
+    /// What a workload can expect of another step. `None`: that step is blocked.
+    fn expected_of(&self, other: &Step) -> Option<Expected> {
+        if !other.is_missing() {
+            return other
+                .live
+                .as_ref()
+                .map(|live| Expected::Uid(live.uid.clone()))
+                .filter(|_| !matches!(other.action, Action::Blocked(_)));
+        }
+        let old = self.context.old(other).ok()?;
+        let volume = volume_of(&old).filter(|_| !self.context.accepts_empty_volumes());
+        Some(Expected::Created { volume, content_digest: content_digest(&old) })
     }
 
     fn judge(
@@ -128,7 +142,7 @@ impl Planner<'_> {
             Some(other) if other.action == Action::Skip(MADE) => return None,
             Some(other) if matches!(other.action, Action::Skip(_)) => other.is_excluded(),
             Some(other) if other.kept().is_none() || !is_claim => {
-                return Some(Finding::Met(place, self.planned_volume(other)?));
+                return Some(Finding::Met(place, self.expected_of(other)?));
             }
             _ => false,
         };

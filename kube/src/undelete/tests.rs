@@ -378,6 +378,34 @@ fn no_workload_starts_on_another_disk_however_its_name_has_come_there() {
 }
 
 #[test]
+fn no_workload_is_written_after_one_of_its_needs_was_replaced() {
+    let (backup, roots) = (shop("Retain"), ["statefulsets/db", "secrets/login"].map(place));
+    let (state, begun) = (state(&backup), json!([{"manager": MANAGER}]));
+    for need in needs_of(&roots[0]) {
+        for event in [None, Some(Event::Untouched), Some(Event::Deleted), Some(Event::Terminating)]
+        {
+            let mut cluster = Cluster::of(&backup).after("statefulsets/db", Event::Deleted);
+            match event {
+                Some(event) => cluster.take(&need, event),
+                None => {
+                    cluster.objects.get_mut(&need).unwrap()["metadata"]["managedFields"] =
+                        begun.clone()
+                }
+            }
+            let plan = cluster.plan(&state, &roots, Request::default());
+            let set = plan.steps.iter().find(|step| step.place == roots[0]).unwrap();
+            let (_, expected) = set.relies_on.iter().find(|(place, _)| *place == need).unwrap();
+            let mut later = Cluster::of(&backup);
+            for holds in [true, false] {
+                let live = later.objects[&need].clone().into();
+                assert_eq!(expected.holds(Some(&live), &roots[0]), holds, "{need:?} {event:?}");
+                later.take(&need, Event::Replaced);
+            }
+        }
+    }
+}
+
+#[test]
 fn an_overwrite_holds_only_for_what_the_plan_has_shown() {
     let (mut backup, db) = (shop("Retain"), place("statefulsets/db"));
     let set = backup.get_mut(&db).unwrap();
@@ -417,6 +445,7 @@ fn what_is_written_by_hand_counts_as_replaced_whatever_its_kind() {
         ("Job", "batch/v1", job("a"), job("b")),
         ("Endpoints", "v1", addresses("10.0.0.1"), addresses("10.0.0.2")),
         ("Endpoints", "v1", addresses("10.0.0.1"), json!({})),
+        ("Rule", "example.com/v1", json!({"spec": {"deny": {}}}), json!({"spec": {"allow": {}}})),
     ] {
         let [old, new] = [old, new].map(|mut json| {
             (json["kind"], json["apiVersion"]) = (kind.into(), version.into());

@@ -120,7 +120,7 @@ impl Plan<'_> {
     fn shortfall(&self, step: &Step, live: &Object) -> Option<String> {
         let old = self.context.old(step).ok();
         let present = Present::of(&self.context, &step.place, old.as_ref(), live);
-        if step.kept().is_some() {
+        if step.kept().is_some_and(|seen| seen.uid == present.uid) {
             return step.shortfall.clone().or(present.unready);
         }
         let volume =

@@ -169,7 +169,13 @@ impl Choice {
     pub fn commands_by_name(&self, plan: &Plan<'_>, past: &Past<'_>) -> Vec<Vec<String>> {
         let lacking = BTreeSet::from_iter(plan.left_out());
         let traces = self.left_out.iter().filter(|trace| lacking.contains(&trace.place));
-        traces.map(|own| [naming(&[&own.place]), past.options_before(own.began)].concat()).collect()
+        // The record of a release cannot return beside the release that has replaced it.
+        let traces = traces.filter(|trace| recorded_release(trace.place.parts()).is_none());
+        let words = |trace: &Trace| {
+            let overwrite = Vec::from_iter(trace.exists.then(|| "--overwrite".to_owned()));
+            [naming(&[&trace.place]), past.options_before(trace.began), overwrite].concat()
+        };
+        traces.map(words).collect()
     }
 
     /// The warning of the first of these deletions that is not undone.

@@ -17,6 +17,8 @@ use crate::support::text;
 
 /// The most objects that a line names.
 const NAMED: usize = 2;
+/// The most released volumes that a list warns of.
+const MAX_RELEASED: usize = 10;
 const RETAIN: &str = r#"{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}"#;
 
 /// Which deletions are listed.
@@ -138,6 +140,16 @@ impl<'a> Listing<'a> {
         };
         let (shown, routine): (Vec<_>, Vec<_>) =
             deletions.iter().filter(is_wanted).partition(|deletion| all || !deletion.is_routine);
+        let listed = timeline.volumes_at_risk(shown.iter().flat_map(|deletion| deletion.traces()));
+        let others = timeline.released_volumes().iter().filter(|own| !listed.contains(own));
+        warnings.extend(others.filter(|_| namespace.is_none()).take(MAX_RELEASED).map(|volume| {
+            format!(
+                "the disk of volume {} is about to be destroyed, since its PVC went before these \
+                 deletions. To keep it: {}",
+                volume.name,
+                retaining(&volume.name)
+            )
+        }));
         // The period of a run must not reach back to deletions that are not listed.
         let recent = Vec::from_iter(shown.iter().copied().filter(is_recent));
         let is_guessed =
@@ -199,8 +211,11 @@ pub fn command_for_all(run: &[&Deletion<'_>], namespace: Option<&str>, flags: &[
 /// The command that saves the disk of a volume at risk, unless the plan of an undelete does that.
 /// There is no plan without an earlier version.
 pub fn retain_command(deletion: &Deletion<'_>, volume: &str) -> Option<String> {
-    (!deletion.root_traces().all(Trace::has_whole_version))
-        .then(|| shell_line(&["kubectl", "patch", "pv", volume, "-p", RETAIN].map(str::to_owned)))
+    (!deletion.root_traces().all(Trace::has_whole_version)).then(|| retaining(volume))
+}
+
+fn retaining(volume: &str) -> String {
+    shell_line(&["kubectl", "patch", "pv", volume, "-p", RETAIN].map(str::to_owned))
 }
 
 fn names(deletion: &Deletion<'_>) -> Vec<String> {

@@ -264,6 +264,9 @@ async fn the_console_shows_an_old_risk_and_says_if_it_cannot_read_the_volumes() 
     let console = Console::logged_in(console_command(site, &site.on_vault(&["console"]))).await;
     let page = console.shows("/", "1 disk at risk").await;
     assert_has(&page, &["deletions?since=all", "1 volume cannot be read"]);
+    let since = jiff::Timestamp::from_millisecond(timed.start_ms + 100_000_000).unwrap();
+    let listed = on_vault(site, &format!("kube deleted --since {since}")).await;
+    assert_has(&messages(&listed), &["To keep it: kubectl patch pv disk"]);
 }
 
 #[tokio::test]
