@@ -148,8 +148,8 @@ impl<'a> Context<'a> {
             && self.reason_not_to_overwrite(step, live).is_none()
     }
 
-    /// Whether a plan still holds for the object that a step is about to overwrite. Its content must
-    /// be in the backup, or be the one that the plan has shown.
+    /// Whether a plan still holds for the object that a step is about to overwrite. Its content
+    /// must be in the backup, or be the one that the plan has shown.
     pub(super) fn may_overwrite(&self, step: &Step, live: &Present) -> bool {
         let is_as_shown = step.live.as_ref().is_some_and(|seen| {
             !step.is_missing() && (&seen.uid, seen.edit_digest) == (&live.uid, live.edit_digest)

@@ -277,7 +277,8 @@ proptest! {
         }
         let (old, saved) = (state(&backup), state(&newest.objects));
         let lost_volumes = recreates.then_some(LostVolumes::Recreate);
-        let options = Options { has_names: true, overwrite, lost_volumes, keep_going, ..Options::default() };
+        let named = Options { has_names: true, ..Options::default() };
+        let options = Options { overwrite, lost_volumes, keep_going, ..named };
         let mut request = Request { options, newest: Some(&saved), ..Request::default() };
         let workload = roots.iter().find(|root| {
             !needs_of(root).is_empty() && cluster.staying(root).is_some_and(|own| own["spec"]["replicas"] == 0)

@@ -164,7 +164,7 @@ impl Choice {
         groups.into_iter().map(words).collect()
     }
 
-    /// The words of the commands for the objects that a period leaves out, and that the cluster lacks.
+    /// The words of the commands for the objects that a period leaves out and the cluster lacks.
     #[doc(hidden)]
     pub fn commands_by_name(&self, plan: &Plan<'_>, past: &Past<'_>) -> Vec<Vec<String>> {
         let lacking = BTreeSet::from_iter(plan.left_out());
