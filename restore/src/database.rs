@@ -7,3 +7,4 @@ pub(crate) mod inspect;
 mod leases;
 pub mod rebuild;
 pub(crate) mod sample;
+pub(crate) mod writeback;

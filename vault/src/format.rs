@@ -7,6 +7,7 @@
 //!
 //! [`keys`] has the seeds that seal the objects, and the providers that open the seeds.
 
+mod background_hash;
 mod bitmap;
 mod body;
 mod bucket;
@@ -34,6 +35,7 @@ mod segment;
 mod stream;
 mod varint;
 
+pub(crate) use background_hash::BackgroundHash;
 pub use bitmap::{BitmapError, all_alive, encode_live, parse_live};
 pub use body::{
     OpenedBody, SealedBody, check_body, check_reference, live_of, open_body, open_spill, seal_body,

@@ -3,10 +3,12 @@
 //! For each snapshot since a given commit, the body and all indexes are opened from the store's own
 //! bytes (L2), bound to the commit by their digests. Every segment that was added since then must
 //! have the length and the SHA-256 that the body records (L1). The oldest snapshot is read first,
-//! so an error means that all earlier ones are verified. Memory: one piece of [`PIECE_BYTES`].
+//! so an error means that all earlier ones are verified. Memory: a piece of [`PIECE_BYTES`]
+//! for each of the segments that are read at the same time.
 
 use crate::stop::Stop;
 use aws_lc_rs::digest::{Context, SHA256};
+use futures::{StreamExt, TryStreamExt};
 use holdfast_vault::StoreError;
 use holdfast_vault::format::ObjectId;
 use holdfast_vault::proto::{ObjectKind, ObjectRef};
@@ -16,6 +18,9 @@ use std::collections::BTreeSet;
 
 /// Bytes that are read at once.
 pub const PIECE_BYTES: u64 = 4 << 20;
+
+/// Segments that are read and hashed at the same time.
+const AT_ONCE: usize = 2;
 
 /// Why a snapshot could not be verified.
 #[derive(Debug, thiserror::Error)]
@@ -77,6 +82,7 @@ pub async fn verify(vault: &mut Vault, from: u64, stop: &Stop) -> Result<u64, Ve
     for number in numbers.range(from..).copied() {
         let reader = vault.reader(number).await;
         let reader = reader.map_err(|source| VerifyError::Snapshot { number, source })?;
+        let mut checks = Vec::new();
         for segment in &reader.body().segments {
             let Some(object) = &segment.object else { continue };
             let Ok(id) = ObjectId::from_bytes(&object.object_id) else { continue };
@@ -85,7 +91,12 @@ pub async fn verify(vault: &mut Vault, from: u64, stop: &Stop) -> Result<u64, Ve
                 continue;
             }
             let name = vault.access().names().object(object.kind(), id);
-            read_bytes += object_digest(vault, number, &name, object, stop).await?;
+            let vault = &*vault;
+            checks.push(async move { object_digest(vault, number, &name, object, stop).await });
+        }
+        let mut checks = futures::stream::iter(checks).buffered(AT_ONCE);
+        while let Some(bytes) = checks.try_next().await? {
+            read_bytes += bytes;
         }
     }
     Ok(read_bytes)
@@ -129,7 +140,12 @@ async fn object_digest(
             return Err(VerifyError::Stopped);
         }
         let end = (at + PIECE_BYTES).min(object.size_bytes);
-        hash.update(&store.get_range(name, at..end).await.map_err(failed)?);
+        let piece = store.get_range(name, at..end).await.map_err(failed)?;
+        let hashed = tokio::task::spawn_blocking(move || {
+            hash.update(&piece);
+            hash
+        });
+        hash = hashed.await.map_err(|_| VerifyError::Stopped)?;
         at = end;
     }
     if hash.finish().as_ref() == object.sha256 { Ok(at) } else { Err(changed()) }

@@ -8,7 +8,7 @@
 //! change, and forgets keys that are created and deleted again.
 
 use std::collections::HashMap;
-use std::hash::BuildHasher;
+use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};
 use std::num::NonZeroU32;
 
 use holdfast_core::compaction::ScanError;
@@ -31,12 +31,31 @@ pub(crate) struct Bounds {
 #[derive(Debug)]
 pub(crate) struct Compaction {
     pub(crate) bounds: Bounds,
-    keys: HashMap<[u64; 2], Recent>,
+    keys: HashMap<Digest, Recent, BuildHasherDefault<LastWord>>,
+    random: RandomState,
     ordinal: Ordinal,
     /// About how many records the compaction removes, and their bytes.
     pub(crate) removed: (u64, u64),
     /// The mean length of the snapshot's records.
     mean_bytes: u64,
+}
+
+/// Stands for a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Digest(u64, u64);
+
+/// The hasher for a [`Digest`], which is random already.
+#[derive(Default)]
+struct LastWord(u64);
+
+impl Hasher for LastWord {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = bytes.first_chunk().map_or(self.0, |word| u64::from_ne_bytes(*word));
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
 }
 
 /// The recent records of a key.
@@ -73,14 +92,17 @@ impl Ordinal {
 
 impl Compaction {
     pub(crate) fn new(bounds: Bounds, mean_bytes: u64) -> Compaction {
-        let (keys, ordinal) = (HashMap::new(), Ordinal::default());
-        Compaction { bounds, keys, ordinal, removed: (0, 0), mean_bytes }
+        let (keys, random, ordinal) = Default::default();
+        Compaction { bounds, keys, random, ordinal, removed: (0, 0), mean_bytes }
     }
 
-    /// 128 bits tell keys apart. The table's hasher has a random key, so nobody can choose keys
-    /// that collide.
-    fn digest(&self, key: &[u8]) -> [u64; 2] {
-        [0u8, 1].map(|half| self.keys.hasher().hash_one((half, key)))
+    /// 128 bits tell keys apart. The hasher has a random key, so nobody can choose a collision.
+    fn digest(&self, key: &[u8]) -> Digest {
+        let mut hasher = self.random.build_hasher();
+        hasher.write(key);
+        let first = hasher.finish();
+        hasher.write_u64(first);
+        Digest(first, hasher.finish())
     }
 
     /// The first pass can end after this revision.

@@ -20,6 +20,7 @@ use holdfast_vault::snapshot::ReadOptions;
 use serde::Serialize;
 
 use crate::database::rebuild::{Counts, Rebuild, RebuildError, RebuildSpec, Rebuilt};
+use crate::database::writeback::Writeback;
 use crate::member::check::{OpenError, hashkv_of, open_database};
 use crate::member::plan::{Joining, RestorePlan};
 use crate::member::swap::{DurableOps, Recovered, SwapError, Workspace, recover};
@@ -242,13 +243,14 @@ pub async fn build_member(
     blocking(move || {
         datadir::create_dirs(&FileSystem, &data_dir)?;
         let database = datadir::db_path(&data_dir);
-        let disk = FileDisk::create_new(&database).map_err(|error| {
-            RestoreError::from(RebuildError::Build(holdfast_bolt::BuildError::Disk(error)))
-        })?;
+        let failed = |error| RebuildError::Build(holdfast_bolt::BuildError::Disk(error));
+        let disk = FileDisk::create_new(&database).map_err(failed)?;
+        let writeback = Writeback::start(&database).map_err(failed)?;
         let founding = spec.founding.clone();
         let mut rebuild = Rebuild::new(disk, small, spec)?;
         let copied = records.copy_to(&mut rebuild)?;
         let (disk, rebuilt) = rebuild.finish()?;
+        writeback.finish().map_err(failed)?;
         drop(disk);
         datadir::write_member(&FileSystem, &data_dir, &founding)?;
         Ok(BuiltMember { database, rebuilt, copied })

@@ -191,9 +191,14 @@ impl Records {
         let (mut snapshot, mut written) = (source_hash(&self.facts).map(start), start(everything));
         let (mut ordinal, mut key_count) = (Ordinal::default(), self.facts.key_count);
         while let Some(record) = self.stream.next()? {
-            if base.min(revision) < record.main {
-                let change =
-                    i64::from(content(&record)?.version == 1) - i64::from(record.tombstone);
+            let is_logged_or_trimmed = base.min(revision) < record.main;
+            if !is_logged_or_trimmed && self.compaction.is_none() {
+                sink.push(&source(&record))?;
+                continue;
+            }
+            let KeyValue { key, version, .. } = content(&record)?;
+            if is_logged_or_trimmed {
+                let change = i64::from(version == 1) - i64::from(record.tombstone);
                 key_count =
                     key_count.wrapping_add_signed(if base < revision { change } else { -change });
             }
@@ -201,7 +206,7 @@ impl Records {
                 sink.push(&source(&record))?;
                 continue;
             };
-            let fate = compaction.fate(&mut ordinal, &source(&record), content(&record)?.key)?;
+            let fate = compaction.fate(&mut ordinal, &source(&record), key)?;
             let at = BucketKey {
                 revision: Revision::new(record.main, record.sub),
                 tombstone: record.tombstone,

@@ -205,10 +205,25 @@ impl LiveHash {
 
     /// Adds the next record; revisions must ascend.
     pub fn update(&mut self, record: &Record<'_>) {
-        assert!(self.last.is_none_or(|last| last < record.revision()), "records in revision order");
-        self.last = Some(record.revision());
+        self.follow(record);
         self.sha256.update(&live_head(record));
         self.sha256.update(record.value);
+    }
+
+    /// Appends the bytes that are hashed for the next record, for [`LiveHash::update_encoded`].
+    pub(super) fn encode(&mut self, record: &Record<'_>, out: &mut Vec<u8>) {
+        self.follow(record);
+        out.extend_from_slice(&live_head(record));
+        out.extend_from_slice(record.value);
+    }
+
+    pub(super) fn update_encoded(&mut self, records: &[u8]) {
+        self.sha256.update(records);
+    }
+
+    fn follow(&mut self, record: &Record<'_>) {
+        assert!(self.last.is_none_or(|last| last < record.revision()), "records in revision order");
+        self.last = Some(record.revision());
     }
 
     /// The digest.

@@ -131,7 +131,7 @@ impl<D: Disk> PageWriter<D> {
             self.buffer.len() <= end && end - self.buffer.len() < self.page_size as usize,
             "the node takes exactly its pages"
         );
-        self.buffer.resize(end, 0);
+        pad(&mut self.buffer, end);
         if self.buffer.len() >= BUFFER_BYTES { self.flush() } else { Ok(()) }
     }
 
@@ -142,4 +142,11 @@ impl<D: Disk> PageWriter<D> {
         self.buffer.shrink_to(4 * BUFFER_BYTES);
         Ok(())
     }
+}
+
+/// Not generic, so that it is compiled with this crate. In one that is optimised for size, `resize`
+/// writes single bytes, which was a tenth of a restore.
+#[inline(never)]
+fn pad(buffer: &mut Vec<u8>, length: usize) {
+    buffer.resize(length, 0);
 }

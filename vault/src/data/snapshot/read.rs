@@ -16,7 +16,7 @@ use crate::chain::Chain;
 use crate::chain::access::Access;
 use crate::data::log::LogTail;
 use crate::format::{
-    Bound, BucketEntry, FrameBuffer, FrameOpener, LiveHash, ObjectId, OpenedBody, Record,
+    BackgroundHash, Bound, BucketEntry, FrameBuffer, FrameOpener, ObjectId, OpenedBody, Record,
     SegmentIndex, open_spill,
 };
 use crate::proto::segment_ref::Class;
@@ -357,7 +357,7 @@ fn decode(
 
 /// Counts and digest of the records that were returned.
 struct Proof {
-    hash: Option<LiveHash>,
+    hash: Option<BackgroundHash>,
     records: u64,
     tombstones: u64,
     bytes: u64,
@@ -365,7 +365,7 @@ struct Proof {
 
 impl Proof {
     fn new(digest: bool) -> Proof {
-        Proof { hash: digest.then(LiveHash::new), records: 0, tombstones: 0, bytes: 0 }
+        Proof { hash: digest.then(BackgroundHash::default), records: 0, tombstones: 0, bytes: 0 }
     }
 
     fn add(&mut self, record: &Record<'_>) {
@@ -394,7 +394,7 @@ impl Proof {
             )));
         }
         let comparable = !facts.live_sha256.is_empty();
-        let digest = self.hash.filter(|_| comparable).map(LiveHash::finish);
+        let digest = self.hash.filter(|_| comparable).map(BackgroundHash::finish);
         if digest.is_some_and(|digest| digest[..] != facts.live_sha256[..]) {
             return Err(wrong("the digest over all live records differs".to_owned()));
         }

@@ -25,7 +25,7 @@ pub use types::{
 };
 
 use crate::data::snapshot::history::SourceFacts;
-use crate::format::{LiveHash, ObjectId, TagKey};
+use crate::format::{BackgroundHash, ObjectId, TagKey};
 use compare::Match;
 use roaring::RoaringBitmap;
 use std::collections::BTreeSet;
@@ -63,7 +63,7 @@ pub struct Walk {
     gone_tags: BTreeSet<u32>,
     shared_tags: BTreeSet<u32>,
     last: Rev,
-    hash: LiveHash,
+    hash: BackgroundHash,
     exact: bool,
     /// The source's own counts, if it sends only differences.
     totals: Option<LiveTotals>,
@@ -100,7 +100,7 @@ impl Walk {
             gone_tags: BTreeSet::new(),
             shared_tags: BTreeSet::new(),
             last,
-            hash: LiveHash::new(),
+            hash: BackgroundHash::default(),
             exact: true,
             totals: None,
             result,

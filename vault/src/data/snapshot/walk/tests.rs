@@ -195,7 +195,7 @@ proptest! {
             base = after(&base, &result, sink, &mut next_id);
             prop_assert_eq!(alive(&base), source.clone());
             prop_assert_eq!(result.record_count, source.len() as u64);
-            let mut hash = LiveHash::new();
+            let mut hash = crate::format::LiveHash::new();
             for record in &source {
                 let ((main, sub), tombstone) = (record.rev, record.tombstone);
                 hash.update(&Record { main, sub, tombstone, value: &record.value });
