@@ -13,6 +13,7 @@ mod election;
 mod events;
 mod link;
 mod no_space;
+mod pacing;
 mod recorder;
 pub mod rival;
 mod rollback;
@@ -25,6 +26,7 @@ mod watch;
 
 pub use link::LogLink;
 pub(crate) use link::{Incident, Role, Sealed};
+pub(crate) use pacing::pause_if_due;
 
 use crate::config::{RUN_DATA_DIR, RevisionLogConfig, UNCHECKED, is_start_unchecked, machine};
 use crate::context::Context;
@@ -47,6 +49,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
 
 /// Why the log cannot be taken over.
 #[derive(Debug, thiserror::Error)]
@@ -80,6 +83,8 @@ struct Log<'a> {
     link: &'a LogLink,
     config: RevisionLogConfig,
     shutdown: &'a Shutdown,
+    /// Renews the lease, also while this thread waits for the spool's disk.
+    shared: Handle,
     access: Arc<Access>,
     spool: Arc<LogSpool>,
     renewals: RefCell<election::Renewals>,
@@ -97,12 +102,12 @@ struct OpenVault {
     key_file: KeyFileDigest,
 }
 
-/// Runs until the agent ends.
+/// Runs until the agent ends. `shared` is the runtime of the agent's other threads.
 pub(crate) async fn run(
     context: &Context,
     link: &LogLink,
     config: RevisionLogConfig,
-    shutdown: &Shutdown,
+    (shutdown, shared): (&Shutdown, Handle),
 ) {
     context.metrics.log.active.set(0);
     let key_file = KeyFileDigest::of(&context.config.vault);
@@ -112,6 +117,7 @@ pub(crate) async fn run(
         link,
         config,
         shutdown,
+        shared,
         access: vault.access().clone(),
         renewals: RefCell::default(),
         silent_epoch: Cell::default(),
@@ -262,8 +268,11 @@ impl Log<'_> {
         }
         self.spool.emptied().await;
         tokio::time::sleep(patience).await;
-        let client = crate::etcd::survey::connect(&self.context.config.etcd)?;
-        let mut lease = election::Lease::new(client, self.access.cluster());
+        let mut lease = {
+            let _shared = self.shared.enter();
+            let client = crate::etcd::survey::connect(&self.context.config.etcd)?;
+            election::Lease::new(client, self.access.cluster())
+        };
         loop {
             // Only an agent that reaches the store asks for the lease.
             match lease.remaining().await? {

@@ -33,6 +33,16 @@ impl Drop for StopOnDrop {
 pub(crate) struct Shutdown(pub(crate) tokio::sync::watch::Receiver<()>);
 
 impl Shutdown {
+    /// Whether the agent is ending.
+    pub(crate) fn is_set(&self) -> bool {
+        self.0.has_changed().unwrap_or(true)
+    }
+
+    /// Ends when the agent is ending.
+    pub(crate) async fn wait(&self) {
+        self.unless(std::future::pending::<()>()).await;
+    }
+
     /// Runs `work`; `None`: the agent ends first.
     pub(crate) async fn unless<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut signal = self.0.clone();

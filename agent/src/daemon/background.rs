@@ -11,7 +11,7 @@ use crate::stores::{files, findings, locks, monitor, nodes, replica};
 use holdfast_vault::store::doctor::Verdict;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::runtime::Handle;
+use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
 
 /// How long the last log object may take to be stored. After that it stays in the spool.
@@ -30,21 +30,30 @@ pub(crate) struct Background {
     halt: watch::Sender<()>,
 }
 
+/// Who waits for the connections and timers of a thread.
+#[derive(Clone, Copy)]
+enum Io {
+    /// The agent's worker threads.
+    Shared,
+    /// The thread itself. Then an event wakes one thread and not two, and none during a pause.
+    Own,
+}
+
 impl Background {
     pub(crate) fn start(context: &Context, link: &Arc<LogLink>, care: CareConfig) -> Background {
         let background =
             Background { shutdown: watch::Sender::new(()), halt: watch::Sender::new(()) };
         if let Some(config) = context.config.revision_log {
-            let link = link.clone();
-            background.spawn("revision log", context, async move |context, shutdown| {
-                log::run(context, &link, config, shutdown).await;
+            let (link, shared) = (link.clone(), Handle::current());
+            background.spawn("revision log", Io::Own, context, async move |context, shutdown| {
+                log::run(context, &link, config, (shutdown, shared)).await;
             });
         }
         let (own, link) = (link.clone(), link.clone());
-        background.spawn("care", context, async move |context, shutdown| {
+        background.spawn("care", Io::Shared, context, async move |context, shutdown| {
             shutdown.unless(care::watch(context, &own, &care)).await;
         });
-        background.spawn("stores", context, async move |context, shutdown| {
+        background.spawn("stores", Io::Shared, context, async move |context, shutdown| {
             let all = futures::future::join5(
                 findings::watch(context, &link),
                 monitor::watch_vault(context, &link),
@@ -63,6 +72,7 @@ impl Background {
     fn spawn(
         &self,
         name: &'static str,
+        io: Io,
         context: &Context,
         work: impl AsyncFnOnce(&Context, &Shutdown) + Send + 'static,
     ) {
@@ -72,7 +82,20 @@ impl Background {
         let thread = std::thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES);
         let started = thread.spawn(move || {
             let run = std::panic::AssertUnwindSafe(|| {
-                runtime.block_on(halt.unless(work(&own, &shutdown)))
+                let work = halt.unless(work(&own, &shutdown));
+                let local = matches!(io, Io::Own).then(|| {
+                    Builder::new_current_thread()
+                        .thread_name(name)
+                        .max_blocking_threads(4)
+                        .on_thread_park(log::pause_if_due)
+                        .enable_all()
+                        .build()
+                });
+                // Without a runtime of its own it only needs more processor time.
+                let Some(Ok(local)) = local else { return runtime.block_on(work) };
+                let ended = local.block_on(work);
+                local.shutdown_background();
+                ended
             });
             if std::panic::catch_unwind(run).is_err() {
                 let text = "it panicked; restart the agent, and please report this with the log";

@@ -14,6 +14,7 @@ use holdfast_api::etcdserverpb::{
 use holdfast_ctl::rolling::is_no_space;
 use holdfast_vault::format::ClusterId;
 use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -33,6 +34,7 @@ const TAKEOVER: Duration = Duration::from_secs(30);
 pub(super) struct Lease {
     pub(super) client: Client,
     id: i64,
+    runtime: Handle,
     renewing: Option<JoinHandle<()>>,
 }
 
@@ -103,9 +105,10 @@ async fn keep(client: Client, id: i64) {
 }
 
 impl Lease {
+    /// Its renewals run on the runtime that is current now.
     pub(super) fn new(client: Client, cluster: ClusterId) -> Lease {
         let id = cluster.as_bytes()[..7].iter().fold(0x48, |id, byte| id << 8 | i64::from(*byte));
-        Lease { client, id, renewing: None }
+        Lease { client, id, runtime: Handle::current(), renewing: None }
     }
 
     pub(super) async fn is_taken(&self) -> Result<bool, ClientError> {
@@ -127,7 +130,7 @@ impl Lease {
 
     /// Renews it from now on, and asks for it whenever it does not exist.
     pub(super) fn keep(&mut self) {
-        self.renewing = Some(tokio::spawn(keep(self.client.clone(), self.id)));
+        self.renewing = Some(self.runtime.spawn(keep(self.client.clone(), self.id)));
     }
 
     /// Ends when another agent has taken over. While the store is away, the lease is left to any

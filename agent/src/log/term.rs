@@ -20,6 +20,9 @@ use holdfast_vault::proto::{LogObject, LogPosition};
 use holdfast_vault::{Vault, agents};
 use std::time::{Duration, Instant};
 
+/// How long a stop waits for the watch to reach etcd's last revision.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+
 enum End {
     /// Another agent has the lease or the epoch.
     Replaced,
@@ -50,7 +53,8 @@ impl Log<'_> {
         let ended = tokio::select! {
             () = lease.hold(self.link.is_store_away.subscribe()) => Ok(End::Replaced),
             end = self.watch_chain(open, &own) => Ok(end),
-            ended = self.shutdown.unless(recorder.run()) => ended.transpose().map(|_| End::Over),
+            ended = recorder.run() => ended.map(|()| End::Over),
+            () = self.drain_timeout() => Ok(End::Over),
         };
         self.set_role(Role::Undecided);
         if recorder.has_news() {
@@ -62,6 +66,12 @@ impl Log<'_> {
             lease.resign().await;
         }
         Ok(ended.map(drop)?)
+    }
+
+    /// Ends when the watch has had its time to catch up at a stop.
+    async fn drain_timeout(&self) {
+        self.shutdown.wait().await;
+        tokio::time::sleep(DRAIN_TIMEOUT).await;
     }
 
     /// Continues after the last log object of the lineage, or else after the newest snapshot.

@@ -1,5 +1,6 @@
 //! Moves the spool into the vault's own store, in order, whichever agent is active by now.
 
+use super::pacing::without_pauses;
 use super::{Incident, Log, Place};
 use crate::report::metrics::gauge;
 use holdfast_vault::StoreError;
@@ -32,7 +33,9 @@ impl Log<'_> {
                 give_up("its file in the spool is damaged");
                 continue;
             };
-            let stored = tokio::time::timeout(limit, store_verified(store, &name, &bytes)).await;
+            let stored =
+                without_pauses(tokio::time::timeout(limit, store_verified(store, &name, &bytes)))
+                    .await;
             let handover_after = self.context.config.timings.handover_after;
             let has_lasted = stored.is_err() || outage.lasted() > handover_after;
             self.link.is_store_away.send_replace(has_lasted && !matches!(stored, Ok(Ok(()))));
@@ -53,7 +56,7 @@ impl Log<'_> {
                         self.spool.keep(place, &bytes);
                     }
                     self.spool.remove(place);
-                    self.bundle(&mut bundler, place, &bytes).await;
+                    without_pauses(self.bundle(&mut bundler, place, &bytes)).await;
                 }
                 Ok(Err(StoreError::AlreadyExists { .. })) => {
                     give_up("the store has another object of this name");

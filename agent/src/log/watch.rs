@@ -10,13 +10,14 @@
 
 use super::Incident;
 use super::events::{Assembler, WatchFault, stored};
+use super::pacing::{self, Pace, without_pauses};
 use super::recorder::Recorder;
 use super::source::Source;
 use crate::etcd::continuity::{Continuity, compact_revision};
 use crate::etcd::leases;
 use crate::etcd::survey::{ConnectError, connect_to, connect_with_limit};
 use crate::report::outage::Outage;
-use futures::{Stream, StreamExt, stream};
+use futures::{FutureExt, Stream, StreamExt, stream};
 use holdfast_api::client::{ClientError, Member};
 use holdfast_api::etcdserverpb::watch_request::RequestUnion;
 use holdfast_api::etcdserverpb::{
@@ -60,6 +61,8 @@ enum Interruption {
     Oversized,
     #[error("the watch needs no fragments any more")]
     CaughtUp,
+    #[error("the agent is ending")]
+    Drained,
     #[error("a deletion of about {0} keys is too large for it")]
     MassDeletion(i64),
     #[error("the member differs from the others")]
@@ -90,10 +93,12 @@ struct Session {
     marked: Instant,
     /// Whether the last questions about leases were not all answered.
     lacks_leases: bool,
+    pace: Pace,
 }
 
 impl Recorder<'_> {
-    /// Records until sealing fails, or until a new lineage has begun because etcd left this one.
+    /// Records until the agent ends, sealing fails, or a new lineage has begun because etcd left
+    /// this one.
     pub(super) async fn run(&mut self) -> Result<(), ChainError> {
         let mut outage = self.log.context.outage("cannot follow etcd's revisions");
         let (mut faults, mut fragments_through) = ((0, 0), 0);
@@ -117,7 +122,7 @@ impl Recorder<'_> {
                 )?,
                 Interruption::CaughtUp => continue,
                 // Another agent may reach one.
-                Interruption::NoSoundMember => break,
+                Interruption::NoSoundMember | Interruption::Drained => break,
                 Interruption::Fault(WatchFault::TooLarge(revision)) => {
                     self.skip_to(revision, text.clone())?;
                 }
@@ -143,7 +148,9 @@ impl Recorder<'_> {
                 }
                 _ => {}
             }
-            outage.failed(text).await;
+            if self.log.shutdown.unless(outage.failed(text)).await.is_none() {
+                break;
+            }
         }
 
         Ok(())
@@ -175,7 +182,11 @@ impl Recorder<'_> {
         let mut marks = pin!(marks(member, every, self.object.compact_revision));
         let mut lists = pin!(lease_lists(member, every));
         let (mut wanted, mut due) = (self.log.link.wanted.subscribe(), None::<Mark>);
+        // A stop records all that etcd has acknowledged before it.
+        let mut stop = pin!(log.shutdown.wait().then(|()| member.linearizable_header()).fuse());
+        let mut last = None;
         loop {
+            let mut may_pause = false;
             let latest = self.unsealed_since.unwrap_or_else(Instant::now) + every + MAX_DELAY;
             tokio::select! {
                 response = responses.message() => {
@@ -186,11 +197,14 @@ impl Recorder<'_> {
                         return Err(self.oversized(member).await?);
                     }
                     let response = member.check("Watch", response.map(tonic::Response::new))?;
-                    self.receive(member, &mut session, response).await?;
+                    let bytes = response.as_ref().map_or(0, prost::Message::encoded_len);
+                    may_pause = session.pace.allows_pause(Instant::now().into_std(), bytes as u64);
+                    without_pauses(self.receive(member, &mut session, response)).await?;
                 }
                 Some(mark) = marks.next() => due = Some(self.next_mark(due, mark?, &session)?),
                 Some(list) = lists.next() => self.add_leases(list),
                 () = &mut differing => return Err(Interruption::Diverged),
+                header = &mut stop => last = Some(header?.revision),
                 _ = wanted.changed() => {}
                 () = tokio::time::sleep_until(latest) => {}
             }
@@ -211,6 +225,11 @@ impl Recorder<'_> {
             if seals {
                 self.seal_and_wait().await?;
             }
+            if last.is_some_and(|last| last <= through) {
+                return Err(Interruption::Drained);
+            }
+            let is_awaited = due.is_some() || *wanted.borrow() > through || log.shutdown.is_set();
+            pacing::set_pause(may_pause && !is_awaited);
             if has_fragments && through >= fragments_through {
                 return Err(Interruption::CaughtUp);
             }
@@ -300,6 +319,7 @@ impl Recorder<'_> {
             heard: Instant::now(),
             marked: Instant::now(),
             lacks_leases: false,
+            pace: Pace::new(Instant::now().into_std()),
         };
         Ok((session, responses))
     }
@@ -330,12 +350,15 @@ impl Recorder<'_> {
         let earlier = session.lacks_leases.then(|| self.used_leases.keys().copied());
         // Once for each object, and again after a deletion, which may have been a revocation.
         let has_deletion = events.clone().any(|event| event.is_delete());
-        let new = events.map(|event| stored(event).lease);
-        let new = new.filter(|id| has_deletion || !self.current_leases.contains(id));
+        let used = events.map(|event| stored(event).lease);
+        let new = used.clone().filter(|id| has_deletion || !self.current_leases.contains(id));
         let ids = new.chain(earlier.into_iter().flatten());
         // At once, because a lease may end soon. Without an answer a restore creates the lease.
         let learned = timeout(MAX_DELAY, leases::learn(member, &mut self.leases, ids)).await;
         session.lacks_leases = !matches!(learned, Ok(Ok(())));
+        if used.filter_map(|id| self.leases.get(&id)).any(|lease| lease.ttl_seconds <= 0) {
+            session.pace.miss_lease(Instant::now().into_std());
+        }
         for revision in &revisions {
             self.add(revision, now_ms);
             if self.is_full() {
@@ -362,8 +385,10 @@ fn marks(
     stream::try_unfold((ticks, compacted), move |(mut ticks, compacted)| async move {
         ticks.tick().await;
         let (time_ms, asked) = (SystemClock.now_ms(), Instant::now());
-        let ResponseHeader { revision, raft_term, .. } = member.linearizable_header().await?;
-        let compact_revision = compact_revision(member, compacted, revision).await?;
+        let ResponseHeader { revision, raft_term, .. } =
+            without_pauses(member.linearizable_header()).await?;
+        let compact_revision =
+            without_pauses(compact_revision(member, compacted, revision)).await?;
         Ok(Some((
             Mark { revision, raft_term, compact_revision, time_ms, asked },
             (ticks, compact_revision),
@@ -378,7 +403,7 @@ fn lease_lists(member: &Member, every: Duration) -> impl Stream<Item = LeaseList
         move |(mut known, before)| async move {
             loop {
                 tokio::time::sleep(every.max(Duration::from_millis(5 * known.len() as u64))).await;
-                match leases::list(member, &mut known).await {
+                match without_pauses(leases::list(member, &mut known)).await {
                     Ok(list) if list.leases == before => {}
                     Ok(list) => return Some((list.clone(), (known, list.leases))),
                     Err(error) => tracing::debug!(%error, "Cannot list the leases."),
