@@ -15,7 +15,7 @@ use holdfast_policies::duration::millis;
 use holdfast_restore::text;
 use holdfast_vault::chain::{ChainError, Names, Witness};
 use holdfast_vault::format::ClusterId;
-use holdfast_vault::store::Address;
+use holdfast_vault::store::{Address, MemoryBudget};
 use holdfast_vault::{Store, StoreOptions};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -26,10 +26,11 @@ use crate::now_ms;
 use crate::reading::Reading;
 use crate::search::{Failure, search};
 
-/// The clusters below one address that are read at the same time. One with a month of log takes
-/// about 3 MiB meanwhile.
+/// The most clusters below one address that are read at the same time.
 const AT_ONCE_IN_BUCKET: usize = 64;
 const AT_ONCE_IN_DIRECTORY: usize = 8;
+/// What the chains of all clusters that are being read may take.
+const MEMORY_MIB: u16 = 160;
 
 /// An address to search.
 #[derive(Debug, Clone)]
@@ -99,6 +100,7 @@ struct Found {
 pub struct Fleet {
     keys: Keys,
     timings: Timings,
+    memory: MemoryBudget,
     found: watch::Sender<Found>,
 }
 
@@ -120,7 +122,7 @@ impl Fleet {
     pub fn start(sources: Vec<Source>, keys: Keys, timings: Timings) -> Arc<Fleet> {
         let searches = sources.iter().map(|source| (source.address.to_string(), None)).collect();
         let found = watch::Sender::new(Found { searches, ..Found::default() });
-        let fleet = Arc::new(Fleet { keys, timings, found });
+        let fleet = Arc::new(Fleet { keys, timings, memory: MemoryBudget::new(MEMORY_MIB), found });
         for source in sources {
             tokio::spawn(fleet.clone().keep_searching(source));
         }
@@ -262,8 +264,12 @@ impl Fleet {
             copy.expected_head =
                 replicas_head(&self.found.borrow().clusters[&copy.location.cluster]);
             // On the heap, so that a waiting task is small.
-            copy.reading = Some(within(self.timings.timeout, Box::pin(self.read(&mut copy))).await);
-            drop(turn);
+            let limited = copy.location.store.clone().within(&self.memory);
+            let read = Box::pin(self.read(&mut copy, limited.clone()));
+            let reading =
+                within_besides(self.timings.timeout, || limited.waited_for_memory(), read).await;
+            copy.reading = Some(reading);
+            drop((turn, limited));
             self.found.send_modify(|found| {
                 let copies = found.clusters.entry(copy.location.cluster).or_default();
                 copies.insert(copy.location.address().to_owned(), copy.clone());
@@ -276,7 +282,8 @@ impl Fleet {
         }
     }
 
-    async fn read(&self, copy: &mut ClusterCopy) -> anyhow::Result<Reading> {
+    /// `limited` is its store within the memory budget.
+    async fn read(&self, copy: &mut ClusterCopy, limited: Store) -> anyhow::Result<Reading> {
         let now_ms = now_ms();
         let (store, marker) = (&copy.location.store, Names::new(copy.location.cluster).replica());
         if let Some(Ok(last)) = &copy.reading
@@ -287,8 +294,8 @@ impl Fleet {
         {
             return Ok(next);
         }
-        let (opened, is_replica) =
-            futures::join!(self.keys.open(&copy.location), store.exists(&marker));
+        let limited = Location { store: limited, ..copy.location.clone() };
+        let (opened, is_replica) = futures::join!(self.keys.open(&limited), store.exists(&marker));
         // The marker of a replica that has vanished is gone too.
         copy.is_replica = is_replica? || opened.is_err() && copy.is_replica;
         let vault = opened?.vault;
@@ -354,11 +361,45 @@ pub(crate) async fn within<T>(
     timeout: Duration,
     work: impl Future<Output = anyhow::Result<T>>,
 ) -> Result<T, String> {
+    within_besides(timeout, || Duration::ZERO, work).await
+}
+
+/// Like [`within`], but the time that `work` has `waited` for others does not count.
+async fn within_besides<T>(
+    timeout: Duration,
+    waited: impl Fn() -> Duration,
+    work: impl Future<Output = anyhow::Result<T>>,
+) -> Result<T, String> {
     // A defect that one vault triggers must not leave its line waiting for ever.
     let work = futures::FutureExt::catch_unwind(std::panic::AssertUnwindSafe(work));
-    match tokio::time::timeout(timeout, work).await {
+    let (mut work, began) = (std::pin::pin!(work), Instant::now());
+    let left = || timeout.saturating_add(waited()).saturating_sub(began.elapsed());
+    let mut outcome = tokio::time::timeout(timeout, &mut work).await;
+    while outcome.is_err() && !left().is_zero() {
+        outcome = tokio::time::timeout(left(), &mut work).await;
+    }
+    match outcome {
         Ok(Ok(result)) => result.map_err(|error| text::causes(error.as_ref())),
         Ok(Err(_)) => Err("an internal error has ended the reading; see standard error".to_owned()),
         Err(_) => Err(format!("it could not be read within {}", text::span(millis(timeout)))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn waiting_for_other_readers_does_not_count_against_the_time_limit() {
+        let (limit, queue) = (Duration::from_secs(10), Duration::from_secs(35));
+        for (own_seconds, is_in_time) in [(9, true), (11, false)] {
+            let began = Instant::now();
+            let work = async {
+                sleep(queue + Duration::from_secs(own_seconds)).await;
+                Ok(())
+            };
+            let result = within_besides(limit, || began.elapsed().min(queue), work).await;
+            assert_eq!(result.is_ok(), is_in_time);
+        }
     }
 }

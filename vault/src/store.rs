@@ -10,6 +10,7 @@
 mod address;
 mod archive;
 mod azure;
+mod budget;
 pub mod clock;
 mod connection;
 mod damage;
@@ -43,6 +44,8 @@ mod upload;
 mod versions;
 
 pub use address::{Address, PathContext, Service};
+#[doc(hidden)]
+pub use budget::MemoryBudget;
 pub use connection::Settings;
 #[doc(hidden)]
 pub use damage::{Condition, Damage};
@@ -134,6 +137,7 @@ pub struct Store {
     service: Option<Service>,
     past: Option<Arc<past::Past>>,
     small_objects: Option<small_objects::SmallObjects>,
+    share: Option<Arc<budget::Share>>,
     prefix: Path,
     directory: Option<PathBuf>,
     is_temporary: bool,
@@ -248,6 +252,7 @@ impl Store {
             service: None,
             past: None,
             small_objects: None,
+            share: None,
             prefix: Path::default(),
             directory: None,
             is_temporary: false,

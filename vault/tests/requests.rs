@@ -7,8 +7,10 @@ use holdfast_vault::copy::{CopyError, CopyMark, CopyMode};
 use holdfast_vault::log::{Log, LogTail, LogWriter, Until};
 use holdfast_vault::proto::Status;
 use holdfast_vault::restorable::Restorable;
+use holdfast_vault::snapshot::SnapshotOptions;
 use holdfast_vault::store::faults::Faulty;
 use holdfast_vault::{Vault, VaultOptions};
+use object_store::throttle::{ThrottleConfig, ThrottledStore};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -247,4 +249,53 @@ async fn a_page_has_the_first_names_after_a_given_one() {
         let page = over(inner.clone()).list_page("folder", after).await.unwrap().unwrap();
         assert_eq!((&page[0].name["folder/".len()..], page.len()), (first, count));
     }
+}
+
+#[tokio::test]
+async fn a_folder_of_several_pages_is_listed_in_parts_that_miss_no_loss() {
+    let inner = memory();
+    let counter = Arc::new(Faulty::new(inner.clone()));
+    let mut vault = Vault::init(over(counter.clone()), options(1)).await.unwrap();
+    let tiny = SnapshotOptions { target_bytes: Some(1), ..small() };
+    snapshot(&mut vault, &Etcd::filled(1_900, 500), &tiny).await;
+    let segments = names(&inner, "/seg/").await;
+    assert!(segments.len() > 1_800, "{}", segments.len());
+    let is_whole = async || Restorable::find(vault.chain()).await.unwrap().broken.is_empty();
+    // An object that no part lists would be asked for by name.
+    assert!(requests(&counter, async { assert!(is_whole().await) }).await < 20);
+    for name in segments.iter().step_by(segments.len() / 4).chain(segments.last()) {
+        let sound = get(&inner, name).await;
+        delete(&inner, name).await;
+        assert!(!is_whole().await, "{name}");
+        put(&inner, name, sound).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_finds_the_log_in_few_round_trips_also_if_it_grows_meanwhile() {
+    const ROUND_TRIP: Duration = Duration::from_millis(100);
+    let mut counted = Counted::new(3).await;
+    let slow = ThrottleConfig {
+        wait_get_per_call: ROUND_TRIP,
+        wait_list_per_call: ROUND_TRIP,
+        wait_list_with_delimiter_per_call: ROUND_TRIP,
+        ..ThrottleConfig::default()
+    };
+    let far = over(Arc::new(ThrottledStore::new(counted.inner.clone(), slow)));
+    let open = async || Vault::open(far.clone().keeping_small_objects(), options(2)).await.unwrap();
+    let newest = async |vault: &Vault| {
+        let found = Restorable::find(vault.chain()).await.unwrap();
+        assert_eq!(found.problem, None);
+        found.newest.unwrap().route.through
+    };
+    // The clock is paused, so it counts only the requests that wait for each other.
+    let began = tokio::time::Instant::now();
+    assert_eq!(newest(&open().await).await, counted.etcd.revision);
+    let round_trips = began.elapsed().as_millis() / ROUND_TRIP.as_millis();
+    assert!(round_trips <= 10, "{round_trips}");
+
+    // The status that was read ahead names an earlier end.
+    let vault = open().await;
+    counted.append(3, 1).await;
+    assert_eq!(newest(&vault).await, counted.etcd.revision);
 }

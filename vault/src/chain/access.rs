@@ -7,6 +7,7 @@
 mod error;
 mod inherited;
 mod messages;
+mod read_ahead;
 mod wrapping;
 mod wraps;
 
@@ -47,6 +48,7 @@ pub struct Access {
     known_wraps: RwLock<BTreeMap<SeedId, Vec<(WrapId, Bytes)>>>,
     /// The digest of the wrap of each seed that the recovery key has opened.
     recovered: Mutex<BTreeMap<SeedId, Digest>>,
+    ahead: Mutex<read_ahead::ReadAhead>,
     unsealed: bool,
     limits: ChainLimits,
     agent_policy: Option<AgentPolicy>,
@@ -101,6 +103,7 @@ impl Access {
             opened: Mutex::default(),
             known_wraps: RwLock::default(),
             recovered: Mutex::default(),
+            ahead: Mutex::default(),
             providers: parts.providers,
             unsealed: parts.unsealed,
             limits: parts.limits,

@@ -103,15 +103,18 @@ impl State {
         if ledger.number != number || ledger.era != commit.era {
             return Err(wrong(format!("its ledger belongs to commit {}", ledger.number)));
         }
-        let mut objects = BTreeMap::new();
+        let mut objects = Vec::with_capacity(ledger.objects.len());
         for entry in &ledger.objects {
             let stored =
                 stored(entry).ok_or_else(|| wrong("a ledger entry has no object".into()))?;
-            let id = object_id(&stored.object).map_err(wrong)?;
-            if objects.insert(id, stored).is_some() {
-                return Err(wrong(format!("the ledger holds {id} twice")));
-            }
+            objects.push((object_id(&stored.object).map_err(wrong)?, stored));
         }
+        objects.sort_unstable_by_key(|(id, _)| *id);
+        if let Some(pair) = objects.windows(2).find(|pair| pair[0].0 == pair[1].0) {
+            return Err(wrong(format!("the ledger holds {} twice", pair[0].0)));
+        }
+        // A map that is built at once has full nodes, and takes half the memory.
+        let objects = BTreeMap::from_iter(objects);
         let state = State { head: commit, sha256, objects };
         state.check_invariants().map_err(wrong)?;
         Ok(state)

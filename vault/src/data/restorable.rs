@@ -10,7 +10,7 @@ mod compat;
 mod damage;
 
 pub use damage::KINDS;
-pub(crate) use damage::list_objects;
+pub(crate) use damage::{Faults, list_objects};
 
 use crate::chain::{Chain, ChainError};
 use crate::data::log::{Log, Obstacle, Place, Route};
@@ -125,8 +125,9 @@ impl Restorable {
         chain.begin_look();
         let findings = chain.read_findings().map(Ok);
         let Some(latest) = chain.catalogue().latest().filter(|_| scope == Scope::Newest) else {
-            let (log, (), ()) = futures::try_join!(log, chain.list_snapshots(), findings)?;
-            return Restorable::of_all(chain, log).await;
+            let (log, packs, ()) =
+                futures::try_join!(log, chain.list_snapshots_and_packs(), findings)?;
+            return Restorable::of_all(chain, log, packs).await;
         };
         let (log, (), ()) = futures::try_join!(log, chain.find_objects(latest.number), findings)?;
         Restorable::of_newest(chain, log, latest).await
@@ -148,13 +149,13 @@ impl Restorable {
                 false => Ok(Log::list_ends(chain).await?.knowing(&log)),
             }
         };
-        let (log, ()) = futures::try_join!(whole, chain.list_snapshots())?;
-        Restorable::of_all(chain, log).await
+        let (log, packs) = futures::try_join!(whole, chain.list_snapshots_and_packs())?;
+        Restorable::of_all(chain, log, packs).await
     }
 
     #[crate::boxed]
-    async fn of_all(chain: &Chain, log: Log) -> Result<Restorable, SnapshotError> {
-        log.list_packs().await?;
+    async fn of_all(chain: &Chain, log: Log, packs: Faults) -> Result<Restorable, SnapshotError> {
+        log.note_packs(&packs).await?;
         log.verify_doubted(&|_| true).await?;
         chain.verify_doubted(&chain.catalogue().numbers()).await?;
         let mut broken = BTreeMap::new();

@@ -142,9 +142,50 @@ pub(crate) async fn choose(
     if let Some(cluster) = wanted {
         return Ok(cluster);
     }
+    only_chain(store, own_folders(store).await?).await
+}
+
+/// Like [`choose`], but it takes the only folder for a chain without asking the store.
+pub(crate) async fn presume(
+    store: &Store,
+    wanted: Option<ClusterId>,
+) -> Result<ClusterId, VaultError> {
+    if let Some(cluster) = wanted {
+        return Ok(cluster);
+    }
+    let folders = own_folders(store).await?;
+    if let [only] = folders[..] { Ok(only) } else { only_chain(store, folders).await }
+}
+
+/// Says an error of [`choose`] again with the clusters' names, which the keys can open.
+pub(crate) async fn with_names(
+    error: VaultError,
+    store: &Store,
+    root: &VaultIdentity,
+    opener: &Opener,
+) -> VaultError {
+    let named = async {
+        if !matches!(error, VaultError::Cluster { .. }) || all(store).await?.is_empty() {
+            return Ok(error);
+        }
+        let known = named_clusters(store, root, opener).await?;
+        if known.is_empty() {
+            return Ok(error);
+        }
+        Ok(cluster_list_error(store, "the vault has several clusters", &known))
+    };
+    named.await.unwrap_or_else(|error| error)
+}
+
+/// The clusters that have a folder, without relief chains.
+async fn own_folders(store: &Store) -> Result<Vec<ClusterId>, StoreError> {
     let (reliefs, mut all) = futures::try_join!(crate::open::relief::reliefs(store), all(store))?;
     all.retain(|cluster| reliefs.iter().all(|relief| relief.cluster != *cluster));
-    let there = keep_with_commits(store, all).await?;
+    Ok(all)
+}
+
+async fn only_chain(store: &Store, folders: Vec<ClusterId>) -> Result<ClusterId, VaultError> {
+    let there = keep_with_commits(store, folders).await?;
     let address = store.address().to_owned();
     match there[..] {
         [only] => Ok(only),

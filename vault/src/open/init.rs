@@ -148,7 +148,7 @@ impl Vault {
         let choosing = async {
             match wanted {
                 None if is_named => None,
-                _ => Some(clusters::choose(&store, wanted).await),
+                _ => Some(clusters::presume(&store, wanted).await),
             }
         };
         let (root, chosen) = futures::join!(read_root(&store), choosing);
@@ -157,20 +157,25 @@ impl Vault {
         let text = options.cluster_text.clone().unwrap_or_default();
         let cluster = match chosen {
             None => clusters::find(&store, &root, &opener, &text).await?,
-            // The same error again, with the clusters' names: the keys can open them here.
-            Some(Err(VaultError::Cluster { .. })) if !clusters::all(&store).await?.is_empty() => {
-                let known = clusters::named_clusters(&store, &root, &opener).await?;
-                let what = "the vault has several clusters";
-                return Err(clusters::cluster_list_error(&store, what, &known));
+            Some(Err(error)) => {
+                return Err(clusters::with_names(error, &store, &root, &opener).await);
             }
-            Some(chosen) => chosen?,
+            Some(Ok(cluster)) => cluster,
         };
         let (witness, known) = (options.witness.clone(), options.known.take());
-        let access = Arc::new(make_access(store, &root, cluster, options)?);
+        let access = Arc::new(make_access(store.clone(), &root, cluster, options)?);
         let reopened = OptionFuture::from(known.as_ref().map(|known| known.reopen(&access))).await;
+        let status = crate::data::status::read_bytes(&access);
         let chain = match reopened.flatten() {
             Some(chain) => chain,
-            None => Chain::open(access).await?,
+            None => match access.while_reading_ahead(status, Chain::open(access.clone())).await {
+                // The only folder has no chain.
+                Err(empty @ ChainError::Empty { .. }) if wanted.is_none() && !is_named => {
+                    let error = clusters::choose(&store, None).await.err().unwrap_or(empty.into());
+                    return Err(clusters::with_names(error, &store, &root, &opener).await);
+                }
+                opened => opened?,
+            },
         };
         if !matches_sealed_root(&root, chain.head()) {
             let detail =

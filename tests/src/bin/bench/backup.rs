@@ -41,7 +41,7 @@ impl Step {
 
     /// The bound for the time, as a ratio to `etcdctl snapshot save`.
     fn bound(self) -> Option<f64> {
-        (self == Step::First).then_some(1.6)
+        (self == Step::First).then_some(1.0)
     }
 }
 

@@ -34,7 +34,7 @@ use upstream::Upstream;
 /// The bounds in seconds for one object, for a namespace, and for the deletions of a day.
 const OBJECT: f64 = 1.0;
 const NAMESPACE: f64 = 3.0;
-const DELETED: f64 = 3.0;
+const DELETED: f64 = 2.5;
 /// The bound in seconds for `top`.
 const TOP: f64 = 5.0;
 /// The bound in seconds for a page of the console, after the first.

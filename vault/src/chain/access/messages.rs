@@ -19,6 +19,9 @@ use prost::Message;
 /// Longest message object that is read whole: pages, ledgers, bodies' index sections.
 pub const MESSAGE_LIMIT: u64 = 1 << 30;
 
+/// How many times the length of its ledger a look at a vault takes in memory, at its peak.
+const LEDGER_GROWTH: u64 = 16;
+
 impl Access {
     /// What the header of an object of this kind must match.
     pub fn expected<'a>(&self, kind: ObjectKind, reference: Option<&'a ObjectRef>) -> Expected<'a> {
@@ -112,6 +115,12 @@ impl Access {
     /// Reads a ledger.
     pub(crate) async fn read_ledger(&self, ledger: &LedgerRef) -> Result<Ledger, AccessError> {
         let reference = ledger.object.clone().unwrap_or_default();
-        Ok(self.read_message::<Ledger>(&reference).await?.0)
+        self.store.reserve_memory(reference.size_bytes.saturating_mul(LEDGER_GROWTH)).await;
+        let ((), opened) = self.read_message(&reference).await?;
+        // The ids and digests of all entries share this buffer.
+        let decoded = Ledger::decode(Bytes::copy_from_slice(opened.payload()));
+        Ok(decoded.map_err(|error| {
+            opened.index_error(format!("its message cannot be decoded: {error}"))
+        })?)
     }
 }

@@ -76,10 +76,11 @@ impl Access {
     pub(super) async fn open_wraps(&self, seed: SeedId) -> Result<Seed, AccessError> {
         let known: Vec<WrapId> = self.known_wraps(seed).into_iter().map(|(id, _)| id).collect();
         let mut attempts = Attempts::default();
-        let mut opened = self.try_wraps(seed, &known, &mut attempts).await;
+        let first = if known.is_empty() { self.wraps_listed_ahead(seed) } else { known.clone() };
+        let mut opened = self.try_wraps(seed, &first, &mut attempts).await;
         if opened.is_none() {
             let mut listed: Vec<WrapId> = self.list_wraps(seed).await?.into_iter().collect();
-            listed.retain(|wrap| !known.contains(wrap));
+            listed.retain(|wrap| !first.contains(wrap));
             opened = self.try_wraps(seed, &listed, &mut attempts).await;
         }
         if let Some((opened, recovered)) = opened {

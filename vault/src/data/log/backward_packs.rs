@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// The most packs in each of the two steps: reading keys, and reading values.
 const PACKS_AHEAD: usize = 32;
 /// The memory of each step. A pack that needs more is read alone.
-const AHEAD_BYTES: u32 = 64 << 20;
+const AHEAD_BYTES: u32 = 40 << 20;
 /// What a revision takes in memory without its value.
 const REVISION_BYTES: u64 = 64;
 

@@ -11,7 +11,7 @@ use super::packs::{Pack, Packs};
 use crate::chain::access::Access;
 use crate::chain::{Chain, ChainError};
 use crate::data::status;
-use crate::proto::{LogEpoch, LogPosition};
+use crate::proto::{LogEpoch, LogPosition, Status};
 use crate::store::{MAX_LISTED, ObjectInfo, Store, StoreError};
 use futures::future::{OptionFuture, try_join_all};
 use futures::{StreamExt, TryStreamExt};
@@ -301,11 +301,22 @@ impl Listing {
         | Extent::Ends(mut first)
         | Extent::EndsWithUnpacked(mut first)) = extent;
         let needs_folders = first == 0 || matches!(extent, Extent::EndsWithUnpacked(_));
-        let folders =
-            OptionFuture::from(needs_folders.then(|| access.epoch_folders(access.store())));
-        let (status, folders) = futures::join!(status::read(access), folders);
-        let end = status.ok().and_then(|status| status.log_end).unwrap_or_default();
-        let known = Known { end, folders: folders.transpose()?, packs: chain.packs() };
+        let (status, folders) = match access.take_log_hints() {
+            Some(hints) => {
+                let opened =
+                    hints.status.as_ref().map(|bytes| status::open::<Status>(access, bytes));
+                let status = OptionFuture::from(opened).await.and_then(Result::ok);
+                (status, needs_folders.then_some(hints.folders))
+            }
+            None => {
+                let folders = needs_folders.then(|| access.epoch_folders(access.store()));
+                let (status, folders) =
+                    futures::join!(status::read(access), OptionFuture::from(folders));
+                (status.ok(), folders.transpose()?)
+            }
+        };
+        let end = status.and_then(|status| status.log_end).unwrap_or_default();
+        let known = Known { end, folders, packs: chain.packs() };
         first = known.folders.iter().flatten().copied().fold(first, u64::min);
         let wanted = epochs.iter().filter(|listed| listed.epoch >= first);
         let runs: Vec<_> = wanted.map(|listed| Run::list(chain, listed, extent, &known)).collect();

@@ -8,7 +8,7 @@ use super::listing::{Extent, Listing, Run, list_numbers};
 use super::objects::{Log, LogSummary};
 use super::packs::Pack;
 use crate::chain::{Chain, ChainError};
-use crate::data::restorable::list_objects;
+use crate::data::restorable::{Faults, list_objects};
 use crate::proto::CatalogueEntry;
 use crate::store::{PAGE_OBJECTS, StoreError};
 use std::ops::Range;
@@ -92,22 +92,21 @@ impl Log {
     /// Lists all that was not listed yet. What is missing there counts as [`Log::damaged`], or
     /// among the [`Log::lost_packs`].
     pub async fn list_rest(&self) -> Result<(), ChainError> {
-        self.list_packs().await?;
+        let packs = self.packs().iter().map(|pack| (pack.name.clone(), &pack.object)).collect();
+        self.note_packs(&list_objects(&self.access, &packs).await?).await?;
         for run in self.runs() {
             self.list_part(run.epoch(), run.numbers.clone()).await?;
         }
         Ok(())
     }
 
-    /// Finds the packs that are missing, have the wrong length or are archived, and what is left of
-    /// the objects that lie between the other packs.
+    /// Takes the packs that are missing, have the wrong length or are archived, and finds what is
+    /// left of the objects that lie between the other packs.
     #[crate::boxed]
-    pub(crate) async fn list_packs(&self) -> Result<(), ChainError> {
+    pub(crate) async fn note_packs(&self, faults: &Faults) -> Result<(), ChainError> {
         if self.packs().iter().next().is_none() {
             return Ok(());
         }
-        let packs = self.packs().iter().map(|pack| (pack.name.clone(), &pack.object)).collect();
-        let faults = list_objects(&self.access, &packs).await?;
         for pack in self.packs().iter() {
             if let Some(reason) = faults.get(&pack.name).and_then(|condition| condition.fault()) {
                 self.lose_pack(pack, reason.to_owned());

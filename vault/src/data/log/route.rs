@@ -10,6 +10,7 @@ use crate::data::snapshot::SnapshotError;
 use crate::data::snapshot::view::SnapshotView;
 use crate::proto::CatalogueEntry;
 use bytes::Bytes;
+use futures::future::OptionFuture;
 use futures::{StreamExt, TryStreamExt};
 use std::fmt;
 use std::ops::Range;
@@ -178,7 +179,7 @@ impl Log {
         let ends: Vec<_> = runs
             .iter()
             .zip(numbers)
-            .map(|(run, numbers)| self.last_readable(run, numbers))
+            .map(|(run, numbers)| self.read_ends(run, numbers, start.revision))
             .collect();
         let ends: Vec<_> = futures::stream::iter(ends).buffered(32).try_collect().await?;
         let (mut at, mut route) = (start.clone(), Route::default());
@@ -218,6 +219,20 @@ impl Log {
         let unlisted = || self.unlisted_after(&start.lineage, at.revision).map(Obstacle::Lost);
         route.obstacle = route.obstacle.or_else(unlisted);
         Ok(Route { start, through: at.revision, ..route })
+    }
+
+    /// The last readable one of these objects. A route from `revision` enters a later epoch at its
+    /// beginning, so a remote store is asked for that at the same time.
+    async fn read_ends(
+        &self,
+        run: &Run,
+        numbers: Range<u64>,
+        revision: i64,
+    ) -> Result<Option<Arc<LogSummary>>, ChainError> {
+        let is_entered =
+            self.is_remote() && run.listed.after_revision >= revision && !numbers.is_empty();
+        let first = is_entered.then(|| self.summary((run.epoch(), numbers.start)));
+        futures::join!(self.last_readable(run, numbers), OptionFuture::from(first)).0
     }
 
     async fn step(

@@ -11,20 +11,28 @@ use crate::data::snapshot::{SnapshotError, read_body};
 use crate::format::ObjectId;
 use crate::proto::segment_ref::Class;
 use crate::proto::{CatalogueEntry, ObjectKind, ObjectRef};
-use crate::store::{Condition, Damage, MAX_LISTED, StoreError};
+use crate::store::{Condition, Damage, MAX_LISTED, ObjectInfo, PAGE_OBJECTS, StoreError};
 use futures::future::{join_all, try_join_all};
-use std::collections::{BTreeMap, BTreeSet};
+use futures::{StreamExt, TryStreamExt};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// After this many objects that are really lost, the listing is believed.
 const LOSSES_ASKED: usize = 16;
 /// Up to so many objects of a snapshot are asked for by name; for more, a listing is cheaper.
 const OBJECTS_ASKED: usize = 32;
 
+/// A large folder is listed in parts of about so many objects, which fit into one answer.
+const PART_OBJECTS: usize = PAGE_OBJECTS * 9 / 10;
+const PARTS_AT_ONCE: usize = 4;
+
 /// The objects that snapshots consist of.
 pub const KINDS: [ObjectKind; 3] = [ObjectKind::Segment, ObjectKind::Body, ObjectKind::Spill];
 
 /// Objects of the chain, by name.
 pub(crate) type Objects<'c> = BTreeMap<String, &'c ObjectRef>;
+
+/// The objects that are missing, have the wrong length or are archived, by name.
+pub(crate) type Faults = BTreeMap<String, Condition>;
 
 impl StoredObject {
     /// Whether a snapshot needs it.
@@ -132,6 +140,15 @@ impl Chain {
         Ok(())
     }
 
+    /// Like [`Chain::list_snapshots`], and gives the faults of the packs.
+    #[crate::boxed]
+    pub(crate) async fn list_snapshots_and_packs(&self) -> Result<Faults, ChainError> {
+        let packs = self.state().live().filter(|(_, stored)| stored.object.pack.is_some());
+        let packs = packs.map(|(id, stored)| (self.name_of(*id), &stored.object)).collect();
+        let packs = async { Ok(list_objects(self.access(), &packs).await?) };
+        Ok(futures::try_join!(self.list_snapshots(), packs)?.1)
+    }
+
     /// Finds out which objects of one snapshot are missing, have the wrong length or are archived.
     #[crate::boxed]
     pub(crate) async fn find_objects(&self, snapshot: u64) -> Result<(), ChainError> {
@@ -211,15 +228,18 @@ pub(crate) async fn list_objects(
 ) -> Result<BTreeMap<String, Condition>, StoreError> {
     let store = access.store();
     let kinds = BTreeSet::from_iter(objects.values().map(|object| object.kind()));
-    let folders = Vec::from_iter(kinds.into_iter().map(|kind| access.names().objects(kind)));
-    let listings = Vec::from_iter(folders.iter().map(|folder| store.list_all(folder, MAX_LISTED)));
-    let listed = try_join_all(listings).await?.into_iter().flatten();
-    let sizes = BTreeMap::from_iter(listed.map(|item| (item.name, item.size_bytes)));
+    let list = |kind| {
+        let expected = objects.values().filter(|object| object.kind() == kind).count();
+        list_sizes(access, kind, expected)
+    };
+    let listed = try_join_all(Vec::from_iter(kinds.into_iter().map(list))).await?;
+    let sizes = HashMap::<_, _>::from_iter(listed.into_iter().flatten());
     let mut present = Vec::new();
     let mut faults = BTreeMap::new();
     for (name, object) in objects {
         let expected = object.size_bytes;
-        let mut size = sizes.get(name).copied();
+        let id = ObjectId::from_bytes(&object.object_id);
+        let mut size = id.ok().and_then(|id| sizes.get(&(object.kind(), id)).copied());
         // The listing may be out of date.
         if size != Some(expected) && faults.len() < LOSSES_ASKED {
             size = match store.head(name).await {
@@ -243,4 +263,37 @@ pub(crate) async fn list_objects(
         store.damage().note(name, condition.clone());
     }
     Ok(faults)
+}
+
+/// The lengths of the objects of a kind. Ids are random, so ranges of them have about equally many,
+/// and can be listed side by side.
+async fn list_sizes(
+    access: &Access,
+    kind: ObjectKind,
+    expected: usize,
+) -> Result<Vec<((ObjectKind, ObjectId), u64)>, StoreError> {
+    let (store, folder) = (access.store(), access.names().objects(kind));
+    let sizes = |listed: Vec<ObjectInfo>| {
+        let size = |item: &ObjectInfo| {
+            let id = item.name.strip_prefix(&folder)?.strip_prefix('/')?.parse().ok()?;
+            Some(((kind, id), item.size_bytes))
+        };
+        Vec::from_iter(listed.iter().filter_map(size))
+    };
+    if expected <= PAGE_OBJECTS || store.page_objects() != PAGE_OBJECTS {
+        return Ok(sizes(store.list_all(&folder, MAX_LISTED).await?));
+    }
+    let parts = expected.div_ceil(PART_OBJECTS);
+    // No id has only these four digits, and `g` follows all of them.
+    let bound = |part: usize| match part {
+        0 => String::new(),
+        _ if part == parts => format!("{folder}/g"),
+        _ => format!("{folder}/{:04x}", (part << 16) / parts),
+    };
+    let list = |part: usize| {
+        let (folder, after, last) = (&folder, bound(part), bound(part + 1));
+        async move { Ok(sizes(store.list_between(folder, (&after, &last), MAX_LISTED).await?)) }
+    };
+    let listings = Vec::from_iter((0..parts).map(list));
+    futures::stream::iter(listings).buffer_unordered(PARTS_AT_ONCE).try_concat().await
 }

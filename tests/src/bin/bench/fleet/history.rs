@@ -18,6 +18,7 @@ use holdfast_vault::{Store, StoreOptions, Vault, VaultOptions};
 use object_store::ObjectStoreExt;
 
 const BUCKET: &str = "history";
+const SECONDS: f64 = 45.0;
 
 pub(super) async fn measure_window(
     setup: &Setup,
@@ -51,7 +52,7 @@ pub(super) async fn measure_window(
     proxy.take_requests();
     let measured = (0..runs).map(|_| run("", vaults)).collect::<Result<Vec<_>>>()?;
     let each = against(ratio(proxy.take_requests().len() as u64, vaults * runs as u64), None);
-    Ok(row(&format!("fleet, with {days} d of log"), &measured, &each, Some(super::SECONDS)))
+    Ok(row(&format!("fleet, with {days} d of log"), &measured, &each, Some(SECONDS)))
 }
 
 /// As an agent leaves them.
