@@ -96,6 +96,13 @@ struct Session {
     pace: Pace,
 }
 
+impl Session {
+    fn allows_pause(&mut self, response: Option<&WatchResponse>) -> bool {
+        let bytes = response.map_or(0, prost::Message::encoded_len);
+        self.pace.allows_pause(Instant::now().into_std(), bytes as u64)
+    }
+}
+
 impl Recorder<'_> {
     /// Records until the agent ends, sealing fails, or a new lineage has begun because etcd left
     /// this one.
@@ -162,9 +169,9 @@ impl Recorder<'_> {
         fragments_through: i64,
         outage: &mut Outage<'_>,
     ) -> Result<Infallible, Interruption> {
-        let (etcd, every) = (&self.log.context.config.etcd, self.log.config.recovery_point);
-        let client = connect_with_limit(etcd, MESSAGE_LIMIT_BYTES)?;
         let log = self.log;
+        let (etcd, every) = (&log.context.config.etcd, log.config.recovery_point);
+        let client = connect_with_limit(etcd, MESSAGE_LIMIT_BYTES)?;
         let others;
         let (mut member, mut header) = client.serving().await?;
         if let Source::Differs(endpoints) =
@@ -181,10 +188,9 @@ impl Recorder<'_> {
         let (mut session, mut responses) = self.begin(member, has_fragments).await?;
         let mut marks = pin!(marks(member, every, self.object.compact_revision));
         let mut lists = pin!(lease_lists(member, every));
-        let (mut wanted, mut due) = (self.log.link.wanted.subscribe(), None::<Mark>);
+        let (mut wanted, mut due, mut last) = (log.link.wanted.subscribe(), None::<Mark>, None);
         // A stop records all that etcd has acknowledged before it.
         let mut stop = pin!(log.shutdown.wait().then(|()| member.linearizable_header()).fuse());
-        let mut last = None;
         loop {
             let mut may_pause = false;
             let latest = self.unsealed_since.unwrap_or_else(Instant::now) + every + MAX_DELAY;
@@ -197,8 +203,7 @@ impl Recorder<'_> {
                         return Err(self.oversized(member).await?);
                     }
                     let response = member.check("Watch", response.map(tonic::Response::new))?;
-                    let bytes = response.as_ref().map_or(0, prost::Message::encoded_len);
-                    may_pause = session.pace.allows_pause(Instant::now().into_std(), bytes as u64);
+                    may_pause = session.allows_pause(response.as_ref());
                     without_pauses(self.receive(member, &mut session, response)).await?;
                 }
                 Some(mark) = marks.next() => due = Some(self.next_mark(due, mark?, &session)?),
@@ -217,8 +222,7 @@ impl Recorder<'_> {
                 }
                 outage.ended();
                 (self.object.complete_ms, session.marked) = (mark.time_ms, mark.asked);
-                let is_first = self.writer.last().number == 0;
-                seals |= is_first
+                seals |= self.writer.last().number == 0
                     || self.has_news()
                     || self.sealed_at.elapsed() + MAX_DELAY >= self.log.config.heartbeat();
             }

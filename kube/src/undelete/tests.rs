@@ -390,7 +390,7 @@ fn no_workload_is_written_after_one_of_its_needs_was_replaced() {
                 Some(event) => cluster.take(&need, event),
                 None => {
                     cluster.objects.get_mut(&need).unwrap()["metadata"]["managedFields"] =
-                        begun.clone()
+                        begun.clone();
                 }
             }
             let plan = cluster.plan(&state, &roots, Request::default());
