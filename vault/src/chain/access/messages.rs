@@ -20,7 +20,7 @@ use prost::Message;
 pub const MESSAGE_LIMIT: u64 = 1 << 30;
 
 /// How many times the length of its ledger a look at a vault takes in memory, at its peak.
-const LEDGER_GROWTH: u64 = 16;
+const LEDGER_GROWTH: u64 = 12;
 
 impl Access {
     /// What the header of an object of this kind must match.
