@@ -38,8 +38,8 @@ pub struct Timeline {
     pub since_ms: i64,
     /// The volumes of the newest state whose disks go with their claims: claim, its UID, volume.
     doomed: Vec<(Place, String, Place)>,
-    /// Those of them whose claims have gone.
-    released: Vec<Place>,
+    /// Those of them whose claims have gone, each after its claim's namespace.
+    released: Vec<(String, Place)>,
     /// How many volumes of the newest state cannot be read.
     unreadable_volumes: usize,
     /// The objects of the newest state among those that were looked for by name or deleted.
@@ -114,7 +114,9 @@ impl Timeline {
             if let Some(own) = &version.relations
                 && let Some(claim) = &own.destroyed_with
             {
-                timeline.released.extend(own.is_released.then(|| place.clone()));
+                timeline
+                    .released
+                    .extend(own.is_released.then(|| (claim.namespace.clone(), place.clone())));
                 timeline.doomed.push((claim.clone(), own.claim_uid.clone(), place));
             }
             timeline.newest.insert(key, version);
@@ -194,9 +196,11 @@ impl Timeline {
     }
 
     /// The volumes whose disks Kubernetes is trying to destroy, however long ago their claims went.
+    /// With a namespace, only those whose claims were in it.
     #[doc(hidden)]
-    pub fn released_volumes(&self) -> &[Place] {
-        &self.released
+    pub fn released_volumes(&self, namespace: Option<&str>) -> Vec<&Place> {
+        let is_wanted = |(own, _): &&(String, Place)| namespace.is_none_or(|wanted| own == wanted);
+        self.released.iter().filter(is_wanted).map(|(_, volume)| volume).collect()
     }
 
     /// How many volumes cannot be read. Whether their disks are at risk is unknown.

@@ -17,8 +17,8 @@ use crate::support::text;
 
 /// The most objects that a line names.
 const NAMED: usize = 2;
-/// The most released volumes that a list warns of.
-const MAX_RELEASED: usize = 10;
+/// The most volumes that one command names.
+const VOLUMES_PER_COMMAND: usize = 50;
 const RETAIN: &str = r#"{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}"#;
 
 /// Which deletions are listed.
@@ -81,6 +81,16 @@ fn unreadable_volumes(timeline: &Timeline) -> Option<String> {
     ))
 }
 
+fn released_earlier(volumes: &[&Place]) -> String {
+    let disks = match volumes {
+        [one] => format!("the disk of volume {} is about to be destroyed, since its PVC", one.name),
+        _ => format!("{} disks are about to be destroyed, since their PVCs", volumes.len()),
+    };
+    let command = retaining(volumes.iter().map(|volume| volume.name.as_str()));
+    let object = if volumes.len() == 1 { "it" } else { "them" };
+    format!("{disks} went before these deletions. To keep {object}: {command}")
+}
+
 /// Finds those disks, with the deletions since `since_ms` and those that have not ended.
 /// `None`: no claim, volume or namespace was written since `known_ms`, so the last answer holds.
 #[doc(hidden)]
@@ -103,7 +113,7 @@ pub async fn disks_at_risk(
     }
     let timeline = past.timeline(&wanted, Window::since(since_ms)).await?;
     let recent = BTreeSet::from_iter(timeline.volumes_at_risk(timeline.traces()));
-    let older = timeline.released_volumes().iter().filter(|own| !recent.contains(own)).count();
+    let older = timeline.released_volumes(None).iter().filter(|own| !recent.contains(*own)).count();
     let warning = unreadable_volumes(&timeline);
     Ok(Some(DisksAtRisk { count: recent.len() + older, has_older: older > 0, warning }))
 }
@@ -141,15 +151,9 @@ impl<'a> Listing<'a> {
         let (shown, routine): (Vec<_>, Vec<_>) =
             deletions.iter().filter(is_wanted).partition(|deletion| all || !deletion.is_routine);
         let listed = timeline.volumes_at_risk(shown.iter().flat_map(|deletion| deletion.traces()));
-        let others = timeline.released_volumes().iter().filter(|own| !listed.contains(own));
-        warnings.extend(others.filter(|_| namespace.is_none()).take(MAX_RELEASED).map(|volume| {
-            format!(
-                "the disk of volume {} is about to be destroyed, since its PVC went before these \
-                 deletions. To keep it: {}",
-                volume.name,
-                retaining(&volume.name)
-            )
-        }));
+        let mut others = timeline.released_volumes(namespace);
+        others.retain(|volume| !listed.contains(volume));
+        warnings.extend(others.chunks(VOLUMES_PER_COMMAND).map(released_earlier));
         // The period of a run must not reach back to deletions that are not listed.
         let recent = Vec::from_iter(shown.iter().copied().filter(is_recent));
         let is_guessed =
@@ -211,11 +215,12 @@ pub fn command_for_all(run: &[&Deletion<'_>], namespace: Option<&str>, flags: &[
 /// The command that saves the disk of a volume at risk, unless the plan of an undelete does that.
 /// There is no plan without an earlier version.
 pub fn retain_command(deletion: &Deletion<'_>, volume: &str) -> Option<String> {
-    (!deletion.root_traces().all(Trace::has_whole_version)).then(|| retaining(volume))
+    (!deletion.root_traces().all(Trace::has_whole_version)).then(|| retaining([volume]))
 }
 
-fn retaining(volume: &str) -> String {
-    shell_line(&["kubectl", "patch", "pv", volume, "-p", RETAIN].map(str::to_owned))
+fn retaining<'a>(volumes: impl IntoIterator<Item = &'a str>) -> String {
+    let words = ["kubectl", "patch", "pv"].into_iter().chain(volumes).chain(["-p", RETAIN]);
+    shell_line(&Vec::from_iter(words.map(str::to_owned)))
 }
 
 fn names(deletion: &Deletion<'_>) -> Vec<String> {

@@ -270,6 +270,27 @@ async fn the_console_shows_an_old_risk_and_says_if_it_cannot_read_the_volumes() 
 }
 
 #[tokio::test]
+async fn every_released_volume_is_named_also_for_one_namespace() {
+    let mut timed = Timed::start().await;
+    let volume = |number: usize| {
+        let claim = json!({"namespace": if number < 60 { "a" } else { "b" }, "name": "data"});
+        let spec = json!({"persistentVolumeReclaimPolicy": "Delete", "claimRef": claim});
+        let fields = json!({"spec": spec, "status": {"phase": "Released"}});
+        object(&format!("persistentvolumes/disk-{number}"), "PersistentVolume", fields)
+    };
+    timed.at(0, std::array::from_fn::<_, 61, _>(volume)).await;
+    for (flags, expected) in [("--all", 0..61), ("-n a", 0..60), ("-n b", 60..61), ("-n c", 0..0)] {
+        let text = messages(&on_vault(&timed.log.site, &format!("kube deleted {flags}")).await);
+        let commands = text.lines().filter_map(|line| line.split_once("kubectl patch pv "));
+        let words = commands.flat_map(|(_, command)| command.split(' '));
+        let mut named: Vec<usize> =
+            words.filter_map(|word| word.strip_prefix("disk-")?.parse().ok()).collect();
+        named.sort_unstable();
+        assert_eq!(named, Vec::from_iter(expected), "{flags}: {text}");
+    }
+}
+
+#[tokio::test]
 async fn a_period_is_not_called_whole_without_what_returns_only_by_name() {
     let mut timed = Timed::start().await;
     let secret = |name: &str, fields| object(&format!("secrets/n/{name}"), "Secret", fields);

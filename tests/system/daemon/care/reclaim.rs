@@ -319,7 +319,8 @@ async fn the_disk_figure_of_a_killed_agent_stops_counting() {
     let rig = Rig::start(BUNDLED, 1, "care: {dataDir: disk}\n").await;
     let mut site = rig.site.neighbour();
     std::fs::create_dir(rig.site.path("disk")).unwrap();
-    rig.fill(1, 80).await;
+    // Just above the threshold, neither the history nor the free pages may be worth a step.
+    rig.fill(1, 86).await;
     let agent = active(&rig.site).await;
     let is_known = async |site: &Site| {
         let plan = configured(site, "reclaim --dry-run").await;
