@@ -88,6 +88,8 @@ struct Log<'a> {
     access: Arc<Access>,
     spool: Arc<LogSpool>,
     renewals: RefCell<election::Renewals>,
+    /// It outlasts a watch, since it remembers a missed lease.
+    pace: RefCell<pacing::Pace>,
     /// An epoch whose writer has just been watched, and has added nothing.
     silent_epoch: Cell<u64>,
     /// Whether a round was requested for what the last comparison of the members has found.
@@ -120,6 +122,7 @@ pub(crate) async fn run(
         shared,
         access: vault.access().clone(),
         renewals: RefCell::default(),
+        pace: RefCell::new(pacing::Pace::new(std::time::Instant::now())),
         silent_epoch: Cell::default(),
         has_asked_for_vote: Cell::default(),
         bundled_epoch: RefCell::default(),
@@ -268,11 +271,12 @@ impl Log<'_> {
         }
         self.spool.emptied().await;
         tokio::time::sleep(patience).await;
-        let mut lease = {
+        let client = {
+            // Its connections must not wait for this thread either.
             let _shared = self.shared.enter();
-            let client = crate::etcd::survey::connect(&self.context.config.etcd)?;
-            election::Lease::new(client, self.access.cluster())
+            crate::etcd::survey::connect(&self.context.config.etcd)?
         };
+        let mut lease = election::Lease::new(client, self.access.cluster(), self.shared.clone());
         loop {
             // Only an agent that reaches the store asks for the lease.
             match lease.remaining().await? {

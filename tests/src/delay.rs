@@ -1,17 +1,20 @@
 //! A TCP proxy that holds bytes back, as a long line does: it delays them, but keeps their rate.
 
+use futures::future::select;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 /// A running proxy. Dropping it closes its port.
 pub struct DelayProxy {
     delay_ms: Arc<AtomicU64>,
+    cuts: Arc<Notify>,
     _accepting: JoinSet<()>,
 }
 
@@ -23,18 +26,27 @@ impl DelayProxy {
     pub async fn start(listen: &str, target: String) -> DelayProxy {
         let listener = TcpListener::bind(listen).await.expect("the proxy's port is free");
         let (delay_ms, mut accepting) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
-        let shared = Arc::clone(&delay_ms);
+        let cuts = Arc::new(Notify::new());
+        let (shared, cut) = (Arc::clone(&delay_ms), Arc::clone(&cuts));
         accepting.spawn(async move {
             while let Ok((near, _)) = listener.accept().await {
                 let Ok(far) = TcpStream::connect(&target).await else { continue };
                 let _ = (near.set_nodelay(true), far.set_nodelay(true));
                 let ((from_near, to_near), (from_far, to_far)) =
                     (near.into_split(), far.into_split());
-                tokio::spawn(forward(from_near, to_far, Arc::clone(&shared)));
-                tokio::spawn(forward(from_far, to_near, Arc::clone(&shared)));
+                for (from, to) in [(from_near, to_far), (from_far, to_near)] {
+                    let line = Box::pin(forward(from, to, Arc::clone(&shared)));
+                    let ended = select(line, Box::pin(Arc::clone(&cut).notified_owned()));
+                    tokio::spawn(async { drop(ended.await) });
+                }
             }
         });
-        DelayProxy { delay_ms, _accepting: accepting }
+        DelayProxy { delay_ms, cuts, _accepting: accepting }
+    }
+
+    /// Ends the connections that are open. New ones work.
+    pub fn cut(&self) {
+        self.cuts.notify_waiters();
     }
 
     /// Sets the delay of each direction.

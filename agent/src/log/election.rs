@@ -105,10 +105,10 @@ async fn keep(client: Client, id: i64) {
 }
 
 impl Lease {
-    /// Its renewals run on the runtime that is current now.
-    pub(super) fn new(client: Client, cluster: ClusterId) -> Lease {
+    /// Its renewals run on `runtime`.
+    pub(super) fn new(client: Client, cluster: ClusterId, runtime: Handle) -> Lease {
         let id = cluster.as_bytes()[..7].iter().fold(0x48, |id, byte| id << 8 | i64::from(*byte));
-        Lease { client, id, runtime: Handle::current(), renewing: None }
+        Lease { client, id, runtime, renewing: None }
     }
 
     pub(super) async fn is_taken(&self) -> Result<bool, ClientError> {

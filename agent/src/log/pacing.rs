@@ -92,6 +92,7 @@ pub(crate) fn pause_if_due() {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::prelude::*;
 
     /// For stretches of seconds, writes in a second and their bytes: whether the last may pause.
     fn pauses_after(stretches: &[(u32, u32, u64)]) -> bool {
@@ -114,6 +115,40 @@ mod tests {
         assert!(!pauses_after(&[(5, 50, 3_000), (4, 1, 3_000)]), "it has become quiet");
         assert!(!pauses_after(&[(9, 5_000, 3_000)]), "full load");
         assert!(!pauses_after(&[(4, 50, 3_000), (1, 1, 9 << 20)]), "a large revision");
+    }
+
+    proptest! {
+        #[test]
+        fn no_mix_of_loads_pauses_a_heavy_watch_or_soon_after_a_missed_lease(
+            stretches in prop::collection::vec(
+                (1..300u32, 0..12u32, 6..24u32, prop::bool::weighted(0.05)),
+                1..12,
+            ),
+        ) {
+            let began = Instant::now();
+            let (mut pace, mut now, mut has_missed) = (Pace::new(began), began, false);
+            let mut responses = Vec::new();
+            for (count, gap_power, size_power, misses) in stretches {
+                if misses {
+                    pace.miss_lease(now);
+                    has_missed = true;
+                }
+                for _ in 0..count {
+                    now += Duration::from_millis(1 << gap_power);
+                    responses.push((now, 1u64 << size_power));
+                    if !pace.allows_pause(now, 1 << size_power) {
+                        continue;
+                    }
+                    let newest = || responses.iter().rev();
+                    let within = |time| newest().take_while(move |(at, _)| now - *at <= time);
+                    prop_assert!(within(2 * WINDOW + 5 * PAUSE).count() >= MIN_RESPONSES as usize);
+                    // A burst may take what two whole windows allow, but no more.
+                    let bytes: u64 = within(PAUSE).map(|(_, bytes)| bytes).sum();
+                    prop_assert!(bytes <= 2 * 25 * MAX_BYTES);
+                    prop_assert!(!has_missed || now - began > AFTER_MISSED_LEASE);
+                }
+            }
+        }
     }
 
     #[test]

@@ -22,6 +22,7 @@ use holdfast_vault::log::{Log, Place};
 use holdfast_vault::proto::{Lineage, LogEpoch};
 use holdfast_vault::{Vault, status};
 use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
 
 /// A writer without the lease asks for it within this time.
 const GRANT_DELAY: Duration = Duration::from_secs(3);
@@ -93,8 +94,8 @@ pub(crate) fn is_own(vault: &Vault, state: &AgentState) -> bool {
 
 /// Whether an agent renews the lease in this cluster. That shows within a few seconds.
 pub(crate) async fn is_lease_renewed(client: &Client, vault: &Vault) -> Result<bool, ClientError> {
-    let (lease, mut renewals) =
-        (Lease::new(client.clone(), vault.access().cluster()), Renewals::default());
+    let lease = Lease::new(client.clone(), vault.access().cluster(), Handle::current());
+    let mut renewals = Renewals::default();
     let end = Instant::now() + LONGEST_LEASE;
     while let Some(remaining) = lease.remaining().await? {
         renewals.saw(remaining);

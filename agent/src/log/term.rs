@@ -23,11 +23,14 @@ use std::time::{Duration, Instant};
 /// How long a stop waits for the watch to reach etcd's last revision.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-enum End {
+/// Why a term has ended.
+pub(super) enum End {
     /// Another agent has the lease or the epoch.
     Replaced,
     /// The log needs a new epoch, or this agent ends.
     Over,
+    /// This agent ends, and has recorded all that etcd had acknowledged before.
+    Drained,
 }
 
 impl Log<'_> {
@@ -53,10 +56,17 @@ impl Log<'_> {
         let ended = tokio::select! {
             () = lease.hold(self.link.is_store_away.subscribe()) => Ok(End::Replaced),
             end = self.watch_chain(open, &own) => Ok(end),
-            ended = recorder.run() => ended.map(|()| End::Over),
+            ended = recorder.run() => ended,
             () = self.drain_timeout() => Ok(End::Over),
         };
         self.set_role(Role::Undecided);
+        if self.shutdown.is_set() && matches!(ended, Ok(End::Over)) {
+            tracing::warn!(
+                revision = recorder.through(),
+                "The agent is stopping, and could not confirm that the revision log has etcd's \
+                 last writes. The next agent records any later ones that etcd still has."
+            );
+        }
         if recorder.has_news() {
             recorder.seal()?;
         }

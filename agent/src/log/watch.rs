@@ -10,9 +10,10 @@
 
 use super::Incident;
 use super::events::{Assembler, WatchFault, stored};
-use super::pacing::{self, Pace, without_pauses};
+use super::pacing::{self, without_pauses};
 use super::recorder::Recorder;
 use super::source::Source;
+use super::term::End;
 use crate::etcd::continuity::{Continuity, compact_revision};
 use crate::etcd::leases;
 use crate::etcd::survey::{ConnectError, connect_to, connect_with_limit};
@@ -93,22 +94,15 @@ struct Session {
     marked: Instant,
     /// Whether the last questions about leases were not all answered.
     lacks_leases: bool,
-    pace: Pace,
-}
-
-impl Session {
-    fn allows_pause(&mut self, response: Option<&WatchResponse>) -> bool {
-        let bytes = response.map_or(0, prost::Message::encoded_len);
-        self.pace.allows_pause(Instant::now().into_std(), bytes as u64)
-    }
 }
 
 impl Recorder<'_> {
     /// Records until the agent ends, sealing fails, or a new lineage has begun because etcd left
     /// this one.
-    pub(super) async fn run(&mut self) -> Result<(), ChainError> {
+    pub(super) async fn run(&mut self) -> Result<End, ChainError> {
         let mut outage = self.log.context.outage("cannot follow etcd's revisions");
         let (mut faults, mut fragments_through) = ((0, 0), 0);
+        let mut is_last_attempt = false;
         loop {
             let Err(error) = self.follow(fragments_through, &mut outage).await;
             if self.has_news() {
@@ -128,8 +122,9 @@ impl Recorder<'_> {
                     "etcd compacted them before they were read".to_owned(),
                 )?,
                 Interruption::CaughtUp => continue,
+                Interruption::Drained => return Ok(End::Drained),
                 // Another agent may reach one.
-                Interruption::NoSoundMember | Interruption::Drained => break,
+                Interruption::NoSoundMember => break,
                 Interruption::Fault(WatchFault::TooLarge(revision)) => {
                     self.skip_to(revision, text.clone())?;
                 }
@@ -155,12 +150,13 @@ impl Recorder<'_> {
                 }
                 _ => {}
             }
-            if self.log.shutdown.unless(outage.failed(text)).await.is_none() {
+            if is_last_attempt {
                 break;
             }
+            // At a stop, etcd may be back already.
+            is_last_attempt = self.log.shutdown.unless(outage.failed(text)).await.is_none();
         }
-
-        Ok(())
+        Ok(End::Over)
     }
 
     /// Asks for fragments until it has revision `fragments_through`.
@@ -203,7 +199,7 @@ impl Recorder<'_> {
                         return Err(self.oversized(member).await?);
                     }
                     let response = member.check("Watch", response.map(tonic::Response::new))?;
-                    may_pause = session.allows_pause(response.as_ref());
+                    may_pause = self.allows_pause(response.as_ref());
                     without_pauses(self.receive(member, &mut session, response)).await?;
                 }
                 Some(mark) = marks.next() => due = Some(self.next_mark(due, mark?, &session)?),
@@ -238,6 +234,11 @@ impl Recorder<'_> {
                 return Err(Interruption::CaughtUp);
             }
         }
+    }
+
+    fn allows_pause(&self, response: Option<&WatchResponse>) -> bool {
+        let bytes = response.map_or(0, prost::Message::encoded_len);
+        self.log.pace.borrow_mut().allows_pause(Instant::now().into_std(), bytes as u64)
     }
 
     /// Finds out whether a response was too large because of its values, or because of a deletion.
@@ -323,7 +324,6 @@ impl Recorder<'_> {
             heard: Instant::now(),
             marked: Instant::now(),
             lacks_leases: false,
-            pace: Pace::new(Instant::now().into_std()),
         };
         Ok((session, responses))
     }
@@ -361,7 +361,7 @@ impl Recorder<'_> {
         let learned = timeout(MAX_DELAY, leases::learn(member, &mut self.leases, ids)).await;
         session.lacks_leases = !matches!(learned, Ok(Ok(())));
         if used.filter_map(|id| self.leases.get(&id)).any(|lease| lease.ttl_seconds <= 0) {
-            session.pace.miss_lease(Instant::now().into_std());
+            self.log.pace.borrow_mut().miss_lease(Instant::now().into_std());
         }
         for revision in &revisions {
             self.add(revision, now_ms);

@@ -15,6 +15,7 @@ use holdfast_vault::proto::{ObjectKind, ObjectRef};
 use holdfast_vault::snapshot::SnapshotError;
 use holdfast_vault::vault::Vault;
 use std::collections::BTreeSet;
+use tokio::task::JoinError;
 
 /// Bytes that are read at once.
 pub const PIECE_BYTES: u64 = 4 << 20;
@@ -145,7 +146,11 @@ async fn object_digest(
             hash.update(&piece);
             hash
         });
-        hash = hashed.await.map_err(|_| VerifyError::Stopped)?;
+        hash = match hashed.await.map_err(JoinError::try_into_panic) {
+            Ok(hash) => hash,
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            Err(Err(_cancelled)) => return Err(VerifyError::Stopped),
+        };
         at = end;
     }
     if hash.finish().as_ref() == object.sha256 { Ok(at) } else { Err(changed()) }
