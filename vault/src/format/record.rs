@@ -205,25 +205,20 @@ impl LiveHash {
 
     /// Adds the next record; revisions must ascend.
     pub fn update(&mut self, record: &Record<'_>) {
-        self.follow(record);
-        self.sha256.update(&live_head(record));
+        let head = self.next_head(record);
+        self.sha256.update(&head);
         self.sha256.update(record.value);
     }
 
-    /// Appends the bytes that are hashed for the next record, for [`LiveHash::update_encoded`].
-    pub(super) fn encode(&mut self, record: &Record<'_>, out: &mut Vec<u8>) {
-        self.follow(record);
-        out.extend_from_slice(&live_head(record));
-        out.extend_from_slice(record.value);
+    /// Moves on to the next record without hashing it. Gives what is hashed before its value.
+    pub(super) fn next_head(&mut self, record: &Record<'_>) -> [u8; 25] {
+        assert!(self.last.is_none_or(|last| last < record.revision()), "records in revision order");
+        self.last = Some(record.revision());
+        live_head(record)
     }
 
     pub(super) fn update_encoded(&mut self, records: &[u8]) {
         self.sha256.update(records);
-    }
-
-    fn follow(&mut self, record: &Record<'_>) {
-        assert!(self.last.is_none_or(|last| last < record.revision()), "records in revision order");
-        self.last = Some(record.revision());
     }
 
     /// The digest.
