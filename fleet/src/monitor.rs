@@ -30,7 +30,7 @@ use crate::search::{Failure, search};
 const AT_ONCE_IN_BUCKET: usize = 64;
 const AT_ONCE_IN_DIRECTORY: usize = 8;
 /// What the chains of all clusters that are being read may take.
-const MEMORY_MIB: u16 = 160;
+const MEMORY_MIB: u16 = 112;
 
 /// An address to search.
 #[derive(Debug, Clone)]

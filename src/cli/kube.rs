@@ -56,6 +56,9 @@ pub(crate) enum KubeCommand {
 }
 
 pub(crate) fn run(command: &KubeCommand) -> anyhow::Result<ExitCode> {
+    if matches!(command, KubeCommand::Deleted(_)) {
+        super::server::restart_with_purge_delay(super::server::FRAME_PURGE_DELAY_MS);
+    }
     let runtime = runtime()?;
     let result = runtime.block_on(async {
         match command {

@@ -64,8 +64,7 @@ pub(crate) struct UndoArguments {
 }
 
 pub(crate) fn run(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
-    // Long enough to use the buffers of frames again. A whole second of them doubles the peak.
-    super::server::restart_with_purge_delay(25);
+    super::server::restart_with_purge_delay(super::server::FRAME_PURGE_DELAY_MS);
     let member = match arguments.member.member(&Node::inspect(Path::new("/"))) {
         Ok(member) => member,
         Err(missing) => {

@@ -16,6 +16,8 @@ const COMMAND: &str = "server";
 /// Milliseconds that the allocator keeps free pages, one second by default. It reads the variable
 /// before `main` begins.
 const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
+/// Long enough to use the buffers of frames again. A whole second of them doubles the peak.
+pub(super) const FRAME_PURGE_DELAY_MS: u32 = 25;
 /// How often the allocator is made to look for pages that it has kept long enough.
 const PURGE_INTERVAL: Duration = Duration::from_millis(500);
 /// A block of this size has pages of its own, which are freed with it.

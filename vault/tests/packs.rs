@@ -234,6 +234,10 @@ async fn a_search_reads_the_wanted_writes_of_a_key_from_packs() {
         if round % 8 == 0 {
             etcd.delete("k4");
         }
+        if round == 9 {
+            // Longer than a frame.
+            etcd.put("k0", 1_100_000);
+        }
         append(vault, &mut writer, etcd, etcd.revision).await.unwrap();
     }
     append(vault, &mut writer, etcd, etcd.revision).await.unwrap();

@@ -9,13 +9,15 @@ use holdfast_vault::proto::Status;
 use holdfast_vault::restorable::Restorable;
 use holdfast_vault::snapshot::SnapshotOptions;
 use holdfast_vault::store::faults::Faulty;
-use holdfast_vault::{Vault, VaultOptions};
+use holdfast_vault::{Store, Vault, VaultOptions};
 use object_store::throttle::{ThrottleConfig, ThrottledStore};
+use proptest::prelude::*;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The log objects after the newest snapshot.
 const TAIL: i64 = 10;
+const ROUND_TRIP: Duration = Duration::from_millis(100);
 
 /// A vault whose calls are counted.
 struct Counted {
@@ -56,6 +58,17 @@ impl Counted {
     fn name(&self, number: u64) -> String {
         self.vault.access().names().log(self.writer.last().epoch, number)
     }
+}
+
+/// The store, one [`ROUND_TRIP`] away.
+fn far(inner: &Inner) -> Store {
+    let slow = ThrottleConfig {
+        wait_get_per_call: ROUND_TRIP,
+        wait_list_per_call: ROUND_TRIP,
+        wait_list_with_delimiter_per_call: ROUND_TRIP,
+        ..ThrottleConfig::default()
+    };
+    over(Arc::new(ThrottledStore::new(inner.clone(), slow)))
 }
 
 /// The requests to a store that lists 1,000 names at a time.
@@ -273,15 +286,8 @@ async fn a_folder_of_several_pages_is_listed_in_parts_that_miss_no_loss() {
 
 #[tokio::test(start_paused = true)]
 async fn a_command_finds_the_log_in_few_round_trips_also_if_it_grows_meanwhile() {
-    const ROUND_TRIP: Duration = Duration::from_millis(100);
     let mut counted = Counted::new(3).await;
-    let slow = ThrottleConfig {
-        wait_get_per_call: ROUND_TRIP,
-        wait_list_per_call: ROUND_TRIP,
-        wait_list_with_delimiter_per_call: ROUND_TRIP,
-        ..ThrottleConfig::default()
-    };
-    let far = over(Arc::new(ThrottledStore::new(counted.inner.clone(), slow)));
+    let far = far(&counted.inner);
     let open = async || Vault::open(far.clone().keeping_small_objects(), options(2)).await.unwrap();
     let newest = async |vault: &Vault| {
         let found = Restorable::find(vault.chain()).await.unwrap();
@@ -292,10 +298,66 @@ async fn a_command_finds_the_log_in_few_round_trips_also_if_it_grows_meanwhile()
     let began = tokio::time::Instant::now();
     assert_eq!(newest(&open().await).await, counted.etcd.revision);
     let round_trips = began.elapsed().as_millis() / ROUND_TRIP.as_millis();
-    assert!(round_trips <= 10, "{round_trips}");
+    assert!(round_trips <= 9, "{round_trips}");
 
     // The status that was read ahead names an earlier end.
     let vault = open().await;
     counted.append(3, 1).await;
     assert_eq!(newest(&vault).await, counted.etcd.revision);
+}
+
+/// What may happen in a vault between two steps of a command.
+async fn disturb(counted: &mut Counted, event: u8) {
+    let names = counted.vault.access().names().clone();
+    let last = counted.writer.last().number;
+    match event {
+        0 => counted.append(2, 1).await,
+        1 => drop(small_snapshot(&mut counted.vault, &counted.etcd).await),
+        2 => counted.writer = begin(&mut counted.vault, counted.etcd.revision).await.unwrap(),
+        3 => delete(&counted.inner, &names.status()).await,
+        4 => put(&counted.inner, &names.status(), "no status").await,
+        5 => delete(&counted.inner, &counted.name(last)).await,
+        6 if last > 0 => put(&counted.inner, &counted.name(last), "no object").await,
+        7 => {
+            let wraps = counted.vault.store().list_all(&names.keys()[0], 1_000).await.unwrap();
+            for wrap in wraps {
+                put(&counted.inner, &wrap.name, "no wrap").await;
+            }
+        }
+        _ => {}
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn reading_ahead_hides_no_revision_and_no_loss(
+        before in prop::collection::vec(0u8..8, 0..4),
+        meanwhile in prop::collection::vec(0u8..8, 0..4),
+    ) {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.enable_time().start_paused(true).build().unwrap().block_on(async {
+            let mut counted = Counted::new(3).await;
+            for event in before {
+                disturb(&mut counted, event).await;
+            }
+            let far = far(&counted.inner);
+            let open = async |store| Vault::open(store, options(2)).await.unwrap();
+            let (ahead, plain) = (open(far.clone().keeping_small_objects()).await, open(far).await);
+            let look = async |vault: &Vault| {
+                let found = Restorable::find(vault.chain()).await.unwrap();
+                (found.newest.map(|span| span.route.through), found.problem.is_some())
+            };
+            let earlier = look(&plain).await;
+            for event in meanwhile {
+                disturb(&mut counted, event).await;
+            }
+            let (found, now) = (look(&ahead).await, look(&plain).await);
+            assert_eq!(found.0, now.0);
+            // It may miss only the loss of what was written after the command had begun.
+            assert!(found.1 || !now.1 || !earlier.1 && found.0 >= earlier.0);
+            assert!(!found.1 || now.1 || earlier.1 || found.0 < earlier.0);
+        });
+    }
 }

@@ -39,6 +39,10 @@ impl Chain {
         // would fail, and a reader would miss the newest snapshots.
         let (folded, catalogue) = loop {
             access.set_known_wraps(&head.commit.seeds);
+            // A reader that has to wait holds nothing but its head.
+            if let Some(ledger) = &head.commit.ledger {
+                access.reserve_memory(ledger).await;
+            }
             let none = Catalogue::default();
             let (next, folded, catalogue) = futures::join!(
                 read_if_there(&access, era, head.commit.number + 1),

@@ -1,8 +1,8 @@
-//! Limits the memory of the vaults that one process reads at the same time.
+//! Limits the memory of the packs or vaults that one process reads at the same time.
 //!
-//! What a reader holds grows with the vault's ledger, whose length the head tells. So each reader
-//! waits for its share before it reads the ledger. It takes a share only once, and therefore never
-//! waits while it holds one.
+//! What the reader of a vault holds grows with the ledger, whose length the head tells. So it waits
+//! for its share before it reads the ledger. It takes a share only once, and therefore never waits
+//! while it holds one.
 
 use super::Store;
 use std::sync::{Arc, OnceLock};
@@ -24,7 +24,7 @@ pub(super) struct Share {
     budget: MemoryBudget,
     asked: OnceLock<Instant>,
     /// With the time at which it was granted.
-    permit: OnceCell<(Option<OwnedSemaphorePermit>, Instant)>,
+    permit: OnceCell<(OwnedSemaphorePermit, Instant)>,
 }
 
 impl MemoryBudget {
@@ -32,6 +32,13 @@ impl MemoryBudget {
     pub fn new(mib: u16) -> MemoryBudget {
         let total_kib = u32::from(mib) << 10;
         MemoryBudget { free_kib: Arc::new(Semaphore::new(total_kib as usize)), total_kib }
+    }
+
+    /// Waits until so many bytes are free. Callers are served in order, and one that needs more
+    /// than the whole budget works alone.
+    pub(crate) async fn reserve(self, bytes: u64) -> OwnedSemaphorePermit {
+        let kib = u32::try_from(bytes.div_ceil(1 << 10)).unwrap_or(u32::MAX).min(self.total_kib);
+        self.free_kib.acquire_many_owned(kib).await.expect("it is never closed")
     }
 }
 
@@ -45,14 +52,11 @@ impl Store {
         Store { share: Some(Arc::new(share)), ..self }
     }
 
-    /// Waits until the budget, if there is one, has so many bytes for this reader. One that needs
-    /// more than the whole budget reads alone.
+    /// Waits until the budget, if there is one, has so many bytes for this reader.
     pub(crate) async fn reserve_memory(&self, bytes: u64) {
         let Some(Share { budget, asked, permit }) = self.share.as_deref() else { return };
-        let kib = u32::try_from(bytes >> 10).unwrap_or(u32::MAX).min(budget.total_kib);
         asked.get_or_init(Instant::now);
-        let acquire = budget.free_kib.clone().acquire_many_owned(kib);
-        permit.get_or_init(async || (acquire.await.ok(), Instant::now())).await;
+        permit.get_or_init(async || (budget.clone().reserve(bytes).await, Instant::now())).await;
     }
 
     /// How long this reader has waited for its share so far. That is no fault of its store.

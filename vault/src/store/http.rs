@@ -5,6 +5,9 @@ use super::{Environment, StoreError};
 use object_store::{BackoffConfig, Certificate, ClientOptions, RetryConfig};
 use std::time::Duration;
 
+/// An idle connection keeps the buffer of its largest answer, up to 400 KiB.
+const IDLE_CONNECTIONS: usize = 64;
+
 /// The options for a server at `endpoint`, or the service's own. It trusts the system's
 /// certificate authorities, and those in the files that `SSL_CERT_FILE` and `ca_variable` name.
 pub(super) fn client_options(
@@ -14,6 +17,7 @@ pub(super) fn client_options(
 ) -> Result<ClientOptions, StoreError> {
     let mut options = ClientOptions::new()
         .with_allow_http(is_plain(endpoint))
+        .with_pool_max_idle_per_host(IDLE_CONNECTIONS)
         .with_timeout(Duration::from_secs(120))
         .with_connect_timeout(Duration::from_secs(10));
     // The TLS library reads the process's own variable.

@@ -262,6 +262,20 @@ impl<'a> KeyHistory<'a> {
         {
             self.parts[at] = Part::Snapshot(entry, after, Some(self.scan(entry, after)));
         }
+        // The newest span has only the log after the last snapshot.
+        if let [.., older @ Part::Log(span, through, None), Part::Log(_, _, None)] = &self.parts[..]
+            && !self.is_skipped(older)
+        {
+            let at = self.parts.len() - 2;
+            self.parts[at] = Part::Log(span, *through, Some(self.log_of(span)));
+        }
+    }
+
+    fn log_of(&self, span: &Span) -> Objects {
+        let keys = self.wanted.keys.clone();
+        let start = RecoveryPoint { revision: span.base.revision, time_ms: span.base.moment_ms() };
+        let percent = self.goal.map_or(0, |goal| percent_after(goal, start, span.end()));
+        self.restorable.log.backward(&span.route, Arc::new(move |key| keys.writes(key)), percent)
     }
 
     /// The change before the last one.
@@ -278,20 +292,7 @@ impl<'a> KeyHistory<'a> {
                     self.read_snapshot(entry, after, scan).await?;
                 }
                 Part::Log(span, through, objects) => {
-                    let mut objects = objects.unwrap_or_else(|| {
-                        let keys = self.wanted.keys.clone();
-                        let start = RecoveryPoint {
-                            revision: span.base.revision,
-                            time_ms: span.base.moment_ms(),
-                        };
-                        let percent =
-                            self.goal.map_or(0, |goal| percent_after(goal, start, span.end()));
-                        self.restorable.log.backward(
-                            &span.route,
-                            Arc::new(move |key| keys.writes(key)),
-                            percent,
-                        )
-                    });
+                    let mut objects = objects.unwrap_or_else(|| self.log_of(span));
                     match objects.next().await {
                         None => continue,
                         Some(Ok((log, records))) => self.take(span, through, &log, &records),

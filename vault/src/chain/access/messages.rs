@@ -112,10 +112,16 @@ impl Access {
         Ok(page.entries)
     }
 
+    /// Waits for the memory that a chain with this ledger takes, if the store has a budget.
+    pub(crate) async fn reserve_memory(&self, ledger: &LedgerRef) {
+        let size_bytes = ledger.object.as_ref().map_or(0, |object| object.size_bytes);
+        self.store.reserve_memory(size_bytes.saturating_mul(LEDGER_GROWTH)).await;
+    }
+
     /// Reads a ledger.
     pub(crate) async fn read_ledger(&self, ledger: &LedgerRef) -> Result<Ledger, AccessError> {
         let reference = ledger.object.clone().unwrap_or_default();
-        self.store.reserve_memory(reference.size_bytes.saturating_mul(LEDGER_GROWTH)).await;
+        self.reserve_memory(ledger).await;
         let ((), opened) = self.read_message(&reference).await?;
         // The ids and digests of all entries share this buffer.
         let decoded = Ledger::decode(Bytes::copy_from_slice(opened.payload()));

@@ -5,14 +5,19 @@
 //! is left for that reader to meet.
 
 use super::Access;
-use crate::format::{SeedId, WrapId};
-use crate::store::{PAGE_OBJECTS, StoreError};
+use super::wraps::WRAP_LIMIT;
+use crate::format::{Header, ObjectName, SeedId, WrapId};
+use crate::proto::ObjectKind;
+use crate::store::{Fetch, ObjectInfo, PAGE_OBJECTS, StoreError};
 use bytes::Bytes;
-use std::collections::BTreeSet;
+use futures::FutureExt;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{MutexGuard, PoisonError};
 
-/// Older answers about the log are not used, as after a question to the operator.
+/// Older answers are not used, as after a question to the operator.
 const MAX_AGE_MS: i64 = 2_000;
+/// The most wraps that are fetched before the head names their seed.
+const MAX_WRAPS: usize = 4;
 
 /// The answers so far.
 #[derive(Default)]
@@ -20,6 +25,8 @@ pub(super) struct ReadAhead {
     wraps: BTreeSet<(SeedId, WrapId)>,
     /// With the time at which it was asked for, by the clock that also counts suspend.
     log: Option<(i64, LogHints)>,
+    /// Objects that never change, by name, with the same time.
+    objects: BTreeMap<String, (i64, Fetch<Bytes>)>,
 }
 
 /// What a listing of the log begins with.
@@ -45,6 +52,7 @@ impl Access {
         let ahead = async {
             if self.store.keeps_small_objects() && self.store.past_ms().is_none() {
                 futures::join!(self.list_wraps_ahead(), self.read_log_ahead(status));
+                self.fetch_wraps_ahead();
             }
             std::future::pending().await
         };
@@ -52,20 +60,66 @@ impl Access {
         futures::future::select(work, ahead).await.factor_first().0
     }
 
-    /// Only a listing that fits into one answer saves time.
+    /// Only the first page of each listing saves time.
     async fn list_wraps_ahead(&self) {
         let [first, second] = self.names.keys();
         let list = |folder| self.store.list_between(folder, ("", "\u{10ffff}"), PAGE_OBJECTS);
-        let Ok(both) = futures::try_join!(list(&first), list(&second)) else { return };
-        if both.0.len().max(both.1.len()) < PAGE_OBJECTS {
-            let ids = |name: &str| {
-                let mut parts = name.rsplit('/');
-                let wrap = parts.next()?.parse().ok()?;
-                Some((parts.next()?.parse().ok()?, wrap))
-            };
-            let listed = both.0.iter().chain(&both.1);
-            self.ahead().wraps = listed.filter_map(|item| ids(&item.name)).collect();
+        let Ok(pages) = futures::try_join!(list(&first), list(&second)) else { return };
+        let ids = |item: &ObjectInfo| {
+            let mut parts = item.name.rsplit('/');
+            let wrap: WrapId = parts.next()?.parse().ok()?;
+            Some((parts.next()?.parse::<SeedId>().ok()?, wrap))
+        };
+        let pages = [pages.0, pages.1];
+        // The seed at the end of a full page may have more wraps.
+        let ends = pages.iter().filter_map(|page| ids(page.get(PAGE_OBJECTS - 1)?));
+        let end = ends.map(|(seed, _)| seed).min();
+        let listed = pages.iter().flatten().filter_map(ids);
+        self.ahead().wraps = listed.filter(|(seed, _)| end.is_none_or(|end| *seed < end)).collect();
+    }
+
+    /// The head is usually sealed under the same seed as the status. Nothing is opened here, since
+    /// anybody may have written that header.
+    fn fetch_wraps_ahead(&self) {
+        let status = self.ahead().log.as_ref().and_then(|(_, hints)| hints.status.clone());
+        let name = ObjectName { kind: ObjectKind::Status, id: None };
+        let Some(header) = status.and_then(|bytes| Header::parse(&bytes, name).ok()) else {
+            return;
+        };
+        if self.keyring().index(&header.index_seed).is_some() {
+            return;
         }
+        for wrap in self.wraps_listed_ahead(header.index_seed).into_iter().take(MAX_WRAPS) {
+            let [name, _] = self.names.wrap(header.index_seed, wrap);
+            self.fetch_ahead(name, WRAP_LIMIT);
+        }
+    }
+
+    /// Begins to fetch an object that never changes, for [`Access::get_once_ahead`].
+    pub(crate) fn fetch_ahead(&self, name: String, limit_bytes: u64) {
+        let (store, own) = (self.store.clone(), name.clone());
+        let fetch = async move { store.get(&own, limit_bytes).await.ok() }.boxed().shared();
+        tokio::spawn(fetch.clone());
+        self.ahead().objects.insert(name, (self.clock.boot_ms(), fetch));
+    }
+
+    /// Reads an object. Only its first reader gets what was fetched ahead.
+    pub(crate) async fn get_once_ahead(
+        &self,
+        name: &str,
+        limit_bytes: u64,
+    ) -> Result<Bytes, StoreError> {
+        let fetched = self.ahead().objects.remove(name);
+        if let Some((_, fetch)) = fetched.filter(|(asked_ms, _)| self.is_recent(*asked_ms))
+            && let Some(bytes) = fetch.await
+        {
+            return Ok(bytes);
+        }
+        self.store.get(name, limit_bytes).await
+    }
+
+    fn is_recent(&self, asked_ms: i64) -> bool {
+        (0..MAX_AGE_MS).contains(&(self.clock.boot_ms() - asked_ms))
     }
 
     async fn read_log_ahead(&self, status: impl Future<Output = Result<Bytes, StoreError>>) {
@@ -86,6 +140,6 @@ impl Access {
     /// What was read ahead of the log. Only the first caller gets it.
     pub(crate) fn take_log_hints(&self) -> Option<LogHints> {
         let (asked_ms, hints) = self.ahead().log.take()?;
-        (0..MAX_AGE_MS).contains(&(self.clock.boot_ms() - asked_ms)).then_some(hints)
+        self.is_recent(asked_ms).then_some(hints)
     }
 }

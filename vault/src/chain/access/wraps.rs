@@ -187,7 +187,7 @@ impl Access {
             self.store.keep(&names[0], 0, sha256).await;
         }
         for name in names {
-            let bytes = match self.store.get(&name, WRAP_LIMIT).await {
+            let bytes = match self.get_once_ahead(&name, WRAP_LIMIT).await {
                 Ok(bytes) if before.as_ref() == Some(&bytes) => continue,
                 Ok(bytes) => bytes,
                 // Missing, or swept by a prune after the listing.

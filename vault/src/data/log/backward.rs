@@ -35,7 +35,8 @@ const KEYS_KEPT: usize = 512;
 impl Log {
     /// The objects of a route that may change a wanted key, newest first, each with at least the
     /// wanted records that the route takes from it. After a lost object the stream goes on. The
-    /// caller expects to go through at least `percent` of the route.
+    /// caller expects to go through at least `percent` of the route; a remote store may be asked
+    /// for that part at once.
     pub fn backward(&self, route: &Route, wanted: KeyFilter, percent: usize) -> Objects {
         let of_leg = |leg: &Leg| {
             let (stretches, after) = (self.stretches(leg.epoch, leg.numbers.clone()), leg.after);
@@ -44,11 +45,20 @@ impl Log {
         let stretches = Vec::from_iter(route.legs.iter().flat_map(of_leg));
         let groups = stretches.chunk_by(|(a, _), (b, _)| a.pack.is_some() == b.pack.is_some());
         let (groups, log) = (Vec::from_iter(groups.rev().map(<[_]>::to_vec)), self.clone());
+        let count = |group: &Vec<(Stretch, i64)>| -> u64 {
+            group.iter().map(|(own, _)| own.numbers.end - own.numbers.start).sum()
+        };
+        let expected = groups.iter().map(count).sum::<u64>() * percent as u64 / 100;
+        let reaches_second = groups.first().is_some_and(|newest| count(newest) < expected);
         let read = move |group: Vec<(Stretch, i64)>| match group[0].0.pack {
             Some(_) => log.packs_backward(group, wanted.clone()),
             None => log.objects_backward(&group, wanted.clone(), percent),
         };
-        futures::stream::iter(groups).flat_map(read).boxed()
+        // The packs are then asked for beside the newer objects.
+        let (mut groups, early) =
+            (groups.into_iter().map(read), reaches_second && self.is_remote());
+        let begun = Vec::from_iter(groups.by_ref().take(if early { 2 } else { 0 }).map(begin));
+        futures::stream::iter(begun.into_iter().chain(groups)).flatten().boxed()
     }
 
     pub(super) fn objects_backward(
@@ -177,6 +187,15 @@ impl Log {
         records.reverse();
         Ok(Some(LogEnd { last, records }))
     }
+}
+
+/// Reads up to the first object, before anybody asks for it.
+fn begin(objects: Objects) -> Objects {
+    let begun = spawn(async move {
+        let mut objects = objects.fuse();
+        futures::stream::iter(objects.next().await).chain(objects)
+    });
+    futures::stream::once(begun).flatten().boxed()
 }
 
 /// What a block's key index has for a filter.

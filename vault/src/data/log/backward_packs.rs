@@ -6,14 +6,14 @@ use super::packed::{PackReader, Selection, take_through};
 use super::packs::Pack;
 use super::stream::{Object, Objects, Stretch};
 use crate::chain::ChainError;
-use futures::{StreamExt, stream};
+use crate::store::MemoryBudget;
+use futures::{FutureExt, StreamExt, stream};
 use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The most packs in each of the two steps: reading keys, and reading values.
 const PACKS_AHEAD: usize = 32;
-/// The memory of each step. A pack that needs more is read alone.
-const AHEAD_BYTES: u32 = 40 << 20;
+/// The memory of each step. Packs take their shares in order, so the first never waits for a later.
+const AHEAD_MIB: u16 = 40;
 /// What a revision takes in memory without its value.
 const REVISION_BYTES: u64 = 64;
 
@@ -25,22 +25,6 @@ struct Searched {
     found: Result<(Arc<PackReader>, Selection), ChainError>,
 }
 
-/// The memory of one step. Packs take their shares in order, so the first never waits for a later.
-#[derive(Clone)]
-struct Budget(Arc<Semaphore>);
-
-impl Budget {
-    fn new() -> Budget {
-        Budget(Arc::new(Semaphore::new(AHEAD_BYTES as usize)))
-    }
-
-    /// Waits until `item` has its share.
-    async fn admit<T>(self, bytes: u64, item: T) -> (T, OwnedSemaphorePermit) {
-        let bytes = u32::try_from(bytes).map_or(AHEAD_BYTES, |bytes| bytes.min(AHEAD_BYTES));
-        (item, self.0.acquire_many_owned(bytes).await.expect("it is never closed"))
-    }
-}
-
 impl Log {
     /// Each stretch comes with the revision above which the route takes its records.
     pub(super) fn packs_backward(
@@ -48,10 +32,12 @@ impl Log {
         stretches: Vec<(Stretch, i64)>,
         wanted: KeyFilter,
     ) -> Objects {
-        let (keys, values) = (Budget::new(), Budget::new());
+        let (keys, values) = (MemoryBudget::new(AHEAD_MIB), MemoryBudget::new(AHEAD_MIB));
         let (log, filter) = (self.clone(), wanted.clone());
         let searched = stream::iter(stretches.into_iter().rev())
-            .then(move |item| keys.clone().admit(key_bytes(pack_of(&item.0)), item))
+            .then(move |item| {
+                keys.clone().reserve(key_bytes(pack_of(&item.0))).map(|share| (item, share))
+            })
             .map(move |((stretch, after), share)| {
                 let search = log.clone().read_keys(stretch, after, filter.clone());
                 spawn(async move { (search.await, share) })
@@ -61,7 +47,7 @@ impl Log {
         searched
             .then(move |(pack, _)| {
                 let bytes = pack.found.as_ref().map_or(0, |(reader, own)| reader.bytes_for(own));
-                values.clone().admit(bytes, pack)
+                values.clone().reserve(bytes).map(|share| (pack, share))
             })
             .map(move |(pack, share)| {
                 let objects = log.clone().read_values(pack, wanted.clone());

@@ -27,6 +27,8 @@ const END_OBJECTS: u64 = 800;
 const PAGES_AT_ONCE: usize = 20;
 /// After this many holes that are real, a listing is believed.
 const HOLES_ASKED: usize = 8;
+/// Up to this length, the last object is fetched before it is known to be the last.
+const AHEAD_BYTES: u64 = 4 << 20;
 
 /// The lengths of objects of one epoch, by number.
 pub(super) type Sizes = BTreeMap<u64, u64>;
@@ -79,6 +81,8 @@ struct Known {
     /// The epochs of which the store has objects; `None`: it was not asked.
     folders: Option<Vec<u64>>,
     packs: Packs,
+    /// Whether a command is taking its first look, and will read the last object next.
+    reads_ahead: bool,
 }
 
 impl Run {
@@ -139,6 +143,10 @@ impl Run {
         let (mut listed_from, mut sizes) = listed_end?;
         let last = sizes.last_key_value().map_or(0, |(number, _)| *number).max(stored);
         let mut next = listed_from.max(last + 1);
+        let is_small = sizes.get(&last).is_some_and(|size| *size <= AHEAD_BYTES);
+        if known.reads_ahead && epoch == chain.head().epoch && is_small {
+            access.fetch_ahead(access.names().log(epoch, last), AHEAD_BYTES);
+        }
         fill_holes(access, epoch, listed_from..next, &mut sizes).await?;
         while next < MAX_NUMBER
             && let Some(size) = size_of(access, (epoch, next)).await?
@@ -301,7 +309,9 @@ impl Listing {
         | Extent::Ends(mut first)
         | Extent::EndsWithUnpacked(mut first)) = extent;
         let needs_folders = first == 0 || matches!(extent, Extent::EndsWithUnpacked(_));
-        let (status, folders) = match access.take_log_hints() {
+        let hints = access.take_log_hints();
+        let reads_ahead = hints.is_some();
+        let (status, folders) = match hints {
             Some(hints) => {
                 let opened =
                     hints.status.as_ref().map(|bytes| status::open::<Status>(access, bytes));
@@ -316,7 +326,7 @@ impl Listing {
             }
         };
         let end = status.and_then(|status| status.log_end).unwrap_or_default();
-        let known = Known { end, folders, packs: chain.packs() };
+        let known = Known { end, folders, packs: chain.packs(), reads_ahead };
         first = known.folders.iter().flatten().copied().fold(first, u64::min);
         let wanted = epochs.iter().filter(|listed| listed.epoch >= first);
         let runs: Vec<_> = wanted.map(|listed| Run::list(chain, listed, extent, &known)).collect();

@@ -453,7 +453,7 @@ impl Access {
     pub async fn read_log(&self, epoch: u64, number: u64) -> Result<OpenedLog, ChainError> {
         let name = self.names().log(epoch, number);
         for _ in 0..READS {
-            let bytes = self.store().get(&name, MAX_LOG_BYTES).await?;
+            let bytes = self.get_once_ahead(&name, MAX_LOG_BYTES).await?;
             match self.open_log((epoch, number), bytes.clone()).await {
                 Err(_) if !has_sound_trailer(&bytes) => {}
                 opened => return opened,

@@ -139,24 +139,65 @@ impl PackReader {
 
     /// The plaintext of consecutive frames.
     async fn plain(&self, frames: &[FrameEntry]) -> Result<Bytes, ChainError> {
-        let source = &self.source;
         let length: usize = frames.iter().map(|frame| frame.plain_len as usize).sum();
-        let mut plain = Vec::new();
+        // Only after the first answer, since many readers wait at the same time.
+        let make_room = |plain: &mut Vec<u8>| plain.reserve_exact(length - plain.len());
+        Ok(self.open_frames(frames, make_room).await?.into())
+    }
+
+    /// Appends the plaintext of consecutive frames to a buffer, which `each` gets after each frame.
+    async fn open_frames(
+        &self,
+        frames: &[FrameEntry],
+        mut each: impl FnMut(&mut Vec<u8>),
+    ) -> Result<Vec<u8>, ChainError> {
+        let (source, mut plain) = (&self.source, Vec::new());
         for part in frames.chunk_by(|a, b| a.offset / REQUEST_BYTES == b.offset / REQUEST_BYTES) {
-            let (range, before) = (part[0].offset..part[part.len() - 1].end(), plain.len());
-            for attempt in 1.. {
-                let sealed = source.fetch(range.clone(), attempt).await?;
-                // Only after the answer, since many readers wait at the same time.
-                plain.reserve_exact(length - before);
-                let keyring = source.access.keyring();
-                match self.index.open_frames(part, (range.start, &sealed), &keyring, &mut plain) {
-                    Ok(()) => break,
-                    Err(error) if is_repeated(&error, attempt) => plain.truncate(before),
-                    Err(error) => return Err(source.error(error)),
+            let (range, mut attempt) = (part[0].offset..part[part.len() - 1].end(), 1);
+            let mut sealed = source.fetch(range.clone(), attempt).await?;
+            for frame in part.chunks(1) {
+                loop {
+                    let (stored, keyring) = ((range.start, &sealed[..]), source.access.keyring());
+                    match self.index.open_frames(frame, stored, &keyring, &mut plain) {
+                        Ok(()) => break,
+                        Err(error) if is_repeated(&error, attempt) => attempt += 1,
+                        Err(error) => return Err(source.error(error)),
+                    }
+                    sealed = source.fetch(range.clone(), attempt).await?;
                 }
+                each(&mut plain);
             }
         }
-        Ok(plain.into())
+        Ok(plain)
+    }
+
+    /// Copies of the values of some records, which lie in these frames. The frames begin at
+    /// `offset` of the stream. Only about one of them is in memory at a time.
+    async fn copy_values(
+        &self,
+        (frames, mut offset): (&[FrameEntry], u64),
+        mut records: &[PackedRecord],
+    ) -> Result<Vec<OwnedRecord>, ChainError> {
+        let mut copies = Vec::with_capacity(records.len());
+        let mut take = |plain: &mut Vec<u8>| {
+            while let [record, rest @ ..] = records
+                && let Some(value) = record.value_in((offset, plain))
+            {
+                let (revision, tombstone) = (record.revision, record.tombstone);
+                let value = Bytes::copy_from_slice(&plain[value]);
+                copies.push(OwnedRecord { revision, tombstone, value });
+                records = rest;
+            }
+            let next = records.first().map_or(u64::MAX, |next| next.value.start - offset);
+            let used = usize::try_from(next).map_or(plain.len(), |next| next.min(plain.len()));
+            plain.drain(..used);
+            offset += used as u64;
+        };
+        // Empty values lie in no frame.
+        take(&mut Vec::new());
+        self.open_frames(frames, take).await?;
+        assert!(records.is_empty(), "these frames hold their values");
+        Ok(copies)
     }
 
     /// Its keys, each with its records.
@@ -237,15 +278,13 @@ impl PackReader {
         let read = async |records: &[PackedRecord]| {
             let own = frames_of(&records[0]).start..frames_of(&records[records.len() - 1]).end;
             let offset = places.get(own.start).map_or(records[0].value.start, |place| place.start);
+            if is_filtered {
+                // A few records must not keep whole frames in memory.
+                return self.copy_values((&frames[own], offset), records).await;
+            }
             let plain = self.plain(&frames[own]).await?;
             let whole = |record: &PackedRecord| {
-                let mut record =
-                    record.with_value((offset, &plain)).expect("these frames hold its value");
-                if is_filtered {
-                    // A few records must not keep whole frames in memory.
-                    record.value = Bytes::copy_from_slice(&record.value);
-                }
-                record
+                record.with_value((offset, &plain)).expect("these frames hold its value")
             };
             Ok::<_, ChainError>(Vec::from_iter(records.iter().map(whole)))
         };

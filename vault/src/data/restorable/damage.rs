@@ -23,7 +23,7 @@ const OBJECTS_ASKED: usize = 32;
 
 /// A large folder is listed in parts of about so many objects, which fit into one answer.
 const PART_OBJECTS: usize = PAGE_OBJECTS * 9 / 10;
-const PARTS_AT_ONCE: usize = 4;
+const PARTS_AT_ONCE: usize = 12;
 
 /// The objects that snapshots consist of.
 pub const KINDS: [ObjectKind; 3] = [ObjectKind::Segment, ObjectKind::Body, ObjectKind::Spill];

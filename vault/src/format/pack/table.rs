@@ -38,14 +38,17 @@ pub struct PackedRecord {
 impl PackedRecord {
     /// The record, if its value is in `plain`. That begins at `offset` of the stream.
     pub fn with_value(&self, (offset, plain): (u64, &Bytes)) -> Option<OwnedRecord> {
+        let value = plain.slice(self.value_in((offset, plain))?);
+        Some(OwnedRecord { revision: self.revision, tombstone: self.tombstone, value })
+    }
+
+    /// Where its value is in `plain`, if that has all of it.
+    pub(crate) fn value_in(&self, (offset, plain): (u64, &[u8])) -> Option<Range<usize>> {
         if self.value.is_empty() {
-            let (revision, tombstone) = (self.revision, self.tombstone);
-            return Some(OwnedRecord { revision, tombstone, value: Bytes::new() });
+            return Some(0..0);
         }
         let within = |at: u64| usize::try_from(at.checked_sub(offset)?).ok();
-        let (start, end) = (within(self.value.start)?, within(self.value.end)?);
-        let value = (end <= plain.len()).then(|| plain.slice(start..end))?;
-        Some(OwnedRecord { revision: self.revision, tombstone: self.tombstone, value })
+        Some(within(self.value.start)?..within(self.value.end)?).filter(|at| at.end <= plain.len())
     }
 }
 
