@@ -13,8 +13,8 @@ use holdfast_api::mvccpb::{Event, KeyValue};
 use holdfast_vault::format::{LogRecords, Record};
 use holdfast_vault::keys::{Providers, Sealing, parse_encryption_config};
 use holdfast_vault::log::{Bundler, LogWriter, NewEpoch, record_digest};
-use holdfast_vault::proto::LogObject;
-use holdfast_vault::{Store, StoreOptions, Vault, VaultOptions};
+use holdfast_vault::proto::{LogObject, Status};
+use holdfast_vault::{Store, StoreOptions, Vault, VaultOptions, status};
 use prost::Message;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -89,6 +89,13 @@ impl Recorder {
     /// The epoch that it writes.
     pub fn epoch(&self) -> u64 {
         self.vault.head().epoch
+    }
+
+    /// Names the log's end in the status, as an agent does.
+    pub async fn write_status(&self) {
+        let last = status::read(self.vault.access()).await.unwrap_or_default();
+        let status = Status { log_end: Some(self.writer.last().clone()), ..last };
+        self.vault.write_status(&status).await.expect("a status");
     }
 
     /// Goes on in a new epoch, as an agent that takes over.

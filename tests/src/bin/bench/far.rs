@@ -24,7 +24,7 @@ use object_store::ObjectStoreExt;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 pub(crate) const BUCKET: &str = "bench";
 const KEYS: u64 = 2_000;
@@ -34,6 +34,8 @@ const WRITES: u64 = 10;
 const DELETED: &str = "/registry/configmaps/team-00/deleted";
 /// A key that every log object changes, as the lease of a controller does.
 const BUSY: &str = "/registry/leases/kube-system/busy";
+/// The bound in seconds for opening the vault and finding the end of its log.
+const OPENING: f64 = 0.8;
 
 /// The length of the log.
 #[derive(Debug, Clone, Copy)]
@@ -89,6 +91,7 @@ pub(crate) async fn compare(setup: &Setup, window: Window, runs: usize) -> Resul
         }
         source.write(window.objects_per_hour).await?;
         if hour == 1 || hour == window.hours {
+            source.recorder.write_status().await;
             upload("vault", &vault, &s3, &mut uploaded).await?;
             let rows = CASES.map(|case| row(&vault, (&s3, &proxy), case, hour > 1, runs));
             let title = format!(
@@ -98,6 +101,8 @@ pub(crate) async fn compare(setup: &Setup, window: Window, runs: usize) -> Resul
             let header =
                 ["", "requests", "listings", "log objects", "fetched again", "CPU time", "seconds"];
             figures::print(&title, header, &rows.into_iter().collect::<Result<Vec<_>>>()?);
+            let opening = against(opening(&vault, (&s3, &proxy), runs)?, Some(OPENING));
+            println!("Seconds until `get` has the log's last object: {opening}");
         }
     }
     vault.remove()
@@ -153,6 +158,22 @@ pub(crate) fn command(vault: &Vault, (s3, proxy): (&S3, &Proxy), arguments: &[&s
     command
 }
 
+fn is_log_fetch(method: &Method, target: &str) -> bool {
+    method == Method::GET && target.contains("/log/") && !target.contains("list-type")
+}
+
+/// The median of the seconds from a command's start to the answer with its first log object.
+fn opening(vault: &Vault, (s3, proxy): (&S3, &Proxy), runs: usize) -> Result<f64> {
+    let mut times = Vec::new();
+    for _ in 0..runs {
+        let (mut get, began) = (command(vault, (s3, proxy), &["get", BUSY]), Instant::now());
+        measure(&mut get, &vault.path("far.log"))?;
+        times.push(proxy.first(is_log_fetch).ok_or("no log object was read")? - began + DELAY);
+        proxy.take_requests();
+    }
+    Ok(median(&times).as_secs_f64())
+}
+
 /// The median time of a command, and the requests of its last run.
 fn row(
     vault: &Vault,
@@ -172,9 +193,7 @@ fn row(
         }
     }
     let listings = requests.iter().filter(|(_, target)| target.contains("list-type")).count();
-    let is_fetch = |(method, target): &&(Method, String)| {
-        method == Method::GET && target.contains("/log/") && !target.contains("list-type")
-    };
+    let is_fetch = |(method, target): &&(Method, String)| is_log_fetch(method, target);
     let mut fetched: Vec<&String> = requests.iter().filter(is_fetch).map(|one| &one.1).collect();
     let fetches = fetched.len();
     fetched.sort_unstable();

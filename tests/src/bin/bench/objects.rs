@@ -121,6 +121,7 @@ impl Bench<'_> {
         }
         activity.delete_secret().await?;
         etcd.kill().await;
+        activity.recorder.write_status().await;
         self.deleted(&activity, window).await
     }
 

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
@@ -17,8 +17,9 @@ use tokio::task::JoinSet;
 pub(crate) const DELAY: Duration = Duration::from_millis(100);
 const ALIAS: &str = "alias-";
 
-/// The method and the target of each request, with the bytes of its answer's body so far.
-type Requests = Arc<Mutex<Vec<(Method, String, Arc<AtomicU64>)>>>;
+/// The method and the target of each request, with the bytes of its answer's body so far, and the
+/// time at which it arrived.
+type Requests = Arc<Mutex<Vec<(Method, String, Arc<AtomicU64>, Instant)>>>;
 
 /// Answers by method, target and range.
 type Cache = Arc<Mutex<HashMap<String, Response<Bytes>>>>;
@@ -67,7 +68,14 @@ impl Proxy {
     pub(crate) fn take_with_bytes(&self) -> Vec<(Method, String, u64)> {
         let all = std::mem::take(&mut *self.requests.lock().expect("no panic while it is held"));
         let all = all.into_iter();
-        all.map(|(method, target, bytes)| (method, target, bytes.load(Ordering::Relaxed))).collect()
+        all.map(|(method, target, bytes, _)| (method, target, bytes.load(Ordering::Relaxed)))
+            .collect()
+    }
+
+    /// When the first of some requests arrived, among those that were not taken yet.
+    pub(crate) fn first(&self, is_wanted: impl Fn(&Method, &str) -> bool) -> Option<Instant> {
+        let all = self.requests.lock().expect("no panic while it is held");
+        all.iter().find(|(method, target, ..)| is_wanted(method, target)).map(|request| request.3)
     }
 }
 
@@ -86,7 +94,8 @@ async fn serve(
         let (requests, cache) = (requests.clone(), cache.clone());
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
             let downloaded = Arc::<AtomicU64>::default();
-            let line = (request.method().clone(), request.uri().to_string(), downloaded.clone());
+            let (method, target) = (request.method().clone(), request.uri().to_string());
+            let line = (method, target, downloaded.clone(), Instant::now());
             requests.lock().expect("no panic while it is held").push(line);
             let cache = cache.clone();
             async move {
