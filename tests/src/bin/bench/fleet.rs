@@ -93,6 +93,9 @@ async fn measure_new_vaults(setup: &Setup, clusters: u64, runs: usize) -> Result
     for (name, bytes) in later {
         bucket.put(&name.into(), bytes.into()).await?;
     }
+    // The disks at risk and the drills of the list are read once, and are no part of a refresh.
+    tokio::time::sleep((REFRESH * 19 / 20).saturating_sub(began.elapsed())).await;
+    proxy.take_requests();
     tokio::time::sleep((2 * REFRESH).saturating_sub(began.elapsed())).await;
     let (each, memory) = (requests(Some(REQUESTS_PER_REFRESH)), memory(&[peak.run(began)?]));
     rows.push([
