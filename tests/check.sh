@@ -47,7 +47,11 @@ stage_lint() {
   nice -n 19 make lint && nice -n 19 tests/conformance/test_run.py
 }
 stage_upstream() { tests/run.sh upstream; }
-stage_lifecycle() { "$programs/lifecycle" --holdfast "$HOLDFAST_BIN" --seed 1 --seconds 120; }
+lifecycle() { "$programs/lifecycle" --holdfast "$HOLDFAST_BIN" "$@"; }
+stage_lifecycle() {
+  # The time reaches only the first seeds. These steps are rare cases of later ones.
+  lifecycle --seed 135 --steps wipe:10 && lifecycle --seed 246 --steps write:10,start,fill:1 && lifecycle --seed 1 --seconds 100
+}
 stage_salvage() { tests/salvage.py --versions 3.6 --periods 2 --cuts 6 && tests/salvage.py --versions 3.6 --history 0 3 5 27 44 56 62 95 346; }
 stage_appliance() { tests/appliance.py --turn "$((seed / ${#slow[@]}))"; }
 stage_monitoring() { tests/monitoring.sh; }

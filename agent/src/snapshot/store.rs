@@ -116,11 +116,18 @@ impl Round<'_> {
             return Ok(Outcome::Late { reason: UNCHECKED.to_owned() });
         }
         self.check_end_of_log(vault).await?;
-        let outcome = self.continue_or_fork(vault, (taken, &processes), options, alarms).await?;
-        if !matches!(outcome, Outcome::Late { .. }) {
-            self.note_processes(&processes);
+        let earlier_loss = self.context.shared.lock().state.unreported_loss.clone();
+        let outcome = self.continue_or_fork(vault, (taken, &processes), options, alarms).await;
+        match &outcome {
+            // The refusal is the alarm. What this round has suspected is not true of the cluster
+            // that a later round accepts.
+            Err(RoundError::Empty { .. } | RoundError::Unrelated { .. }) => {
+                self.context.shared.lock().state.unreported_loss = earlier_loss;
+            }
+            Err(_) | Ok(Outcome::Late { .. }) => {}
+            Ok(_) => self.note_processes(&processes),
         }
-        Ok(outcome)
+        outcome
     }
 
     /// A new lineage begins only if a quorum confirms the cluster's history.
