@@ -271,7 +271,7 @@ impl RestorePlan {
         }
         let member = PlannedMember::of(request, &founding);
         let mut command = start_command("etcd", &member, &place, &request.tls);
-        command.extend(quota.flag().into_iter().flatten());
+        command.extend(quota.flag(size.database_bytes).into_iter().flatten());
         let mut notes = selected.notes.clone();
         notes.extend(quota.note(size.database_bytes));
         notes.extend(print::startup_problems(&member, &place, request).iter().map(Note::remark));

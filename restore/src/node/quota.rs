@@ -32,10 +32,13 @@ impl Quota {
         Quota { bytes, source }
     }
 
-    /// The flag that the printed command needs to get it.
-    pub(crate) fn flag(&self) -> Option<[String; 2]> {
-        (self.bytes != DEFAULT_BYTES)
-            .then(|| ["--quota-backend-bytes".to_owned(), self.bytes.to_string()])
+    /// The flag for the printed command: this quota, doubled until the database has room in it.
+    pub(crate) fn flag(&self, size_bytes: u64) -> Option<[String; 2]> {
+        let mut bytes = self.bytes.max(1);
+        while is_nearly_full(size_bytes, bytes) && bytes <= u64::MAX / 4 {
+            bytes *= 2;
+        }
+        (bytes != DEFAULT_BYTES).then(|| ["--quota-backend-bytes".to_owned(), bytes.to_string()])
     }
 
     /// A warning if a database of this size leaves less than a fifth of it.
@@ -45,7 +48,7 @@ impl Quota {
 
     /// [`Quota::warning`] as a note.
     pub(crate) fn note(&self, size_bytes: u64) -> Option<Note> {
-        (size_bytes > self.bytes / 5 * 4).then(|| {
+        is_nearly_full(size_bytes, self.bytes).then(|| {
             Note::warning(format!(
                 "the database has {}, and {} is {}. Above it etcd refuses writes: start it \
                  with a higher --quota-backend-bytes",
@@ -55,4 +58,8 @@ impl Quota {
             ))
         })
     }
+}
+
+fn is_nearly_full(size_bytes: u64, quota_bytes: u64) -> bool {
+    size_bytes > quota_bytes / 5 * 4
 }

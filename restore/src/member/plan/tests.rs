@@ -236,6 +236,8 @@ fn the_plan_warns_near_the_quota_and_prints_the_flag_for_the_sources() {
         plan(1900 << 20, 0)
             .contains("WARNING: the database has 1.9 GiB, and etcd's default quota is 2.0 GiB")
     );
+    assert!(plan(1900 << 20, 0).contains("--quota-backend-bytes 4294967296"));
+    assert!(!plan(1 << 30, 0).contains("--quota-backend-bytes"));
     let roomy = plan(1900 << 20, 8 << 30);
     assert!(
         !roomy.contains("WARNING") && roomy.contains("--quota-backend-bytes 8589934592"),

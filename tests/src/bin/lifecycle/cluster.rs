@@ -33,7 +33,20 @@ pub(crate) struct Cluster {
 
 /// Starts a member under the small quota that all members have.
 pub(crate) async fn start_member(version: &str, data_dir: &str) -> Etcd {
-    let quota = format!("--quota-backend-bytes={QUOTA_BYTES}");
+    start_with_quota(version, data_dir, QUOTA_BYTES).await
+}
+
+/// Starts a restored member with the quota that the restore has printed. That may only be a larger
+/// one after a warning.
+pub(crate) async fn start_restored(version: &str, data_dir: &str, printed: &str) -> Etcd {
+    let mut values = printed.split("--quota-backend-bytes ").skip(1);
+    let quota = values.find_map(|rest| rest.split_whitespace().next()?.parse().ok());
+    let quota = quota.filter(|_| printed.contains("Above it etcd refuses writes"));
+    start_with_quota(version, data_dir, quota.unwrap_or(QUOTA_BYTES)).await
+}
+
+async fn start_with_quota(version: &str, data_dir: &str, quota_bytes: usize) -> Etcd {
+    let quota = format!("--quota-backend-bytes={quota_bytes}");
     // A member alone elects itself after this time.
     let flags = [&quota, "--heartbeat-interval=20", "--election-timeout=200"];
     Etcd::start_with(Options::new(version).with_flags(&flags).with_data_dir(data_dir.as_ref()))

@@ -175,7 +175,8 @@ impl Life {
         let Some(output) = self.restore(choice, &data_dir, PEER_URL, false).await? else {
             return Ok(Vec::new());
         };
-        let mut etcd = cluster::start_member(self.production.etcd.version(), &data_dir).await;
+        let version = self.production.etcd.version();
+        let mut etcd = cluster::start_restored(version, &data_dir, &output.text).await;
         let found = cluster::read(&etcd.client()).await;
         let accepted = accepts_write(&etcd, &output).await;
         etcd.kill().await;
