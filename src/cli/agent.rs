@@ -3,6 +3,7 @@
 use super::access::CredentialsArgument;
 use super::logging::{self, LogArguments};
 use super::progress::Progress;
+use super::server::{FRAME_PURGE_DELAY_MS, restart_with_purge_delay};
 use anyhow::bail;
 use clap::Args;
 use holdfast_agent::config::ConfigError;
@@ -84,9 +85,7 @@ fn reload(config: &Config, file: &Path) -> anyhow::Result<ExitCode> {
 }
 
 pub(crate) fn run(arguments: &AgentArguments, log: &LogArguments) -> anyhow::Result<ExitCode> {
-    if !arguments.once {
-        super::server::restart_with_purge_delay(0);
-    }
+    restart_with_purge_delay(if arguments.once { FRAME_PURGE_DELAY_MS } else { 0 });
     let mut config = Config::load(&arguments.config)?;
     config.vault.credentials = arguments.credentials.or(config.vault.credentials)?;
     logging::start(log, Some(&config.log));

@@ -49,6 +49,7 @@ pub(crate) struct BackupArguments {
 }
 
 pub(crate) fn run(arguments: &BackupArguments, log: &LogArguments) -> anyhow::Result<ExitCode> {
+    super::server::restart_with_purge_delay(super::server::FRAME_PURGE_DELAY_MS);
     let mut config = arguments.config()?;
     config.vault.credentials = arguments.credentials.or(config.vault.credentials)?;
     // The default level is meant for a daemon.

@@ -56,7 +56,7 @@ pub(crate) enum KubeCommand {
 }
 
 pub(crate) fn run(command: &KubeCommand) -> anyhow::Result<ExitCode> {
-    if matches!(command, KubeCommand::Deleted(_)) {
+    if matches!(command, KubeCommand::Deleted(_) | KubeCommand::Undelete(_)) {
         super::server::restart_with_purge_delay(super::server::FRAME_PURGE_DELAY_MS);
     }
     let runtime = runtime()?;
