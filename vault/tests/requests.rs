@@ -3,6 +3,7 @@
 use crate::log::{append, begin, started};
 use crate::packs::packing;
 use crate::support::*;
+use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::copy::{CopyError, CopyMark, CopyMode};
 use holdfast_vault::log::{Log, LogTail, LogWriter, Until};
 use holdfast_vault::proto::Status;
@@ -319,13 +320,38 @@ async fn disturb(counted: &mut Counted, event: u8) {
         5 => delete(&counted.inner, &counted.name(last)).await,
         6 if last > 0 => put(&counted.inner, &counted.name(last), "no object").await,
         7 => {
-            let wraps = counted.vault.store().list_all(&names.keys()[0], 1_000).await.unwrap();
+            let wraps = counted.vault.store().list_all(&names.keys()[0], 2_000).await.unwrap();
             for wrap in wraps {
                 put(&counted.inner, &wrap.name, "no wrap").await;
             }
         }
+        8 => {
+            // Their seeds come first in a listing, and fill its page.
+            for folder in names.keys() {
+                for at in 0..999 {
+                    put(&counted.inner, &format!("{folder}/{at:032x}/{at:032x}"), "no wrap").await;
+                }
+            }
+        }
         _ => {}
     }
+}
+
+/// The newest restorable revision, and whether something is wrong.
+async fn look(vault: &Vault) -> (Option<i64>, bool) {
+    let found = Restorable::find(vault.chain()).await.unwrap();
+    (found.newest.map(|span| span.route.through), found.problem.is_some())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_status_that_was_read_before_a_long_pause_is_read_again() {
+    let (mut counted, clock) = (Counted::new(3).await, ManualClock::new(SystemClock.now_ms()));
+    let store = far(&counted.inner).keeping_small_objects();
+    let vault = Vault::open(store, options_with(2, clock.clone())).await.unwrap();
+    counted.append(2, 1).await;
+    delete(&counted.inner, &counted.name(counted.writer.last().number)).await;
+    clock.forward(2_000);
+    assert_eq!(look(&vault).await, (Some(counted.etcd.revision - 1), true));
 }
 
 proptest! {
@@ -333,8 +359,9 @@ proptest! {
 
     #[test]
     fn reading_ahead_hides_no_revision_and_no_loss(
-        before in prop::collection::vec(0u8..8, 0..4),
-        meanwhile in prop::collection::vec(0u8..8, 0..4),
+        before in prop::collection::vec(0u8..9, 0..4),
+        meanwhile in prop::collection::vec(0u8..9, 0..4),
+        (round_trips, during) in (0u32..6, 0u8..12),
     ) {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         runtime.enable_time().start_paused(true).build().unwrap().block_on(async {
@@ -345,15 +372,23 @@ proptest! {
             let far = far(&counted.inner);
             let open = async |store| Vault::open(store, options(2)).await.unwrap();
             let (ahead, plain) = (open(far.clone().keeping_small_objects()).await, open(far).await);
-            let look = async |vault: &Vault| {
-                let found = Restorable::find(vault.chain()).await.unwrap();
-                (found.newest.map(|span| span.route.through), found.problem.is_some())
-            };
             let earlier = look(&plain).await;
             for event in meanwhile {
                 disturb(&mut counted, event).await;
             }
-            let (found, now) = (look(&ahead).await, look(&plain).await);
+            let now = look(&plain).await;
+            let late = async {
+                tokio::time::sleep(ROUND_TRIP * round_trips + ROUND_TRIP / 2).await;
+                disturb(&mut counted, during).await;
+            };
+            let (found, ()) = futures::join!(look(&ahead), late);
+            let later = look(&plain).await;
+            if later != now {
+                // The answer lies between the two, and a shorter log than either is a loss.
+                assert!(found.0 <= now.0.max(later.0));
+                assert!(found.0 >= now.0.min(later.0) || found.1);
+                return;
+            }
             assert_eq!(found.0, now.0);
             // It may miss only the loss of what was written after the command had begun.
             assert!(found.1 || !now.1 || !earlier.1 && found.0 >= earlier.0);

@@ -26,8 +26,19 @@ enum Step {
 const STEPS: [Step; 4] = [Step::Save, Step::First, Step::NothingNew, Step::Updated];
 /// One in this many keys is updated before the third backup.
 const UPDATED_IS_ONE_IN: u64 = 168;
-/// The bound for the memory of a backup of the store of 1,000 MB.
-const PEAK_MIB: u64 = 128;
+
+/// What is measured on a store of some size, and the bounds for it.
+pub(crate) struct Plan {
+    steps: &'static [Step],
+    /// The time of a first backup, as a ratio to `etcdctl snapshot save`.
+    ratio: f64,
+    peak_mib: u64,
+}
+
+/// For the store of 1,000 MB.
+pub(crate) const USUAL: Plan = Plan { steps: &STEPS, ratio: 1.0, peak_mib: 128 };
+/// For one that is eight times as large.
+pub(crate) const HUGE: Plan = Plan { steps: &[Step::Save, Step::First], ratio: 1.1, peak_mib: 256 };
 
 impl Step {
     fn name(self) -> &'static str {
@@ -38,21 +49,21 @@ impl Step {
             Step::Updated => "updates, a compaction",
         }
     }
-
-    /// The bound for the time, as a ratio to `etcdctl snapshot save`.
-    fn bound(self) -> Option<f64> {
-        (self == Step::First).then_some(1.0)
-    }
 }
 
 /// Runs the steps in turn, in `rounds` measured rounds.
-pub(crate) async fn compare(setup: &Setup, cluster: &mut Cluster, rounds: usize) -> Result<()> {
+pub(crate) async fn compare(
+    setup: &Setup,
+    cluster: &mut Cluster,
+    plan: &Plan,
+    rounds: usize,
+) -> Result<()> {
     let plain = setup.dir.join("compared.db");
     let mut runs: [Vec<Run>; STEPS.len()] = Default::default();
     // The first round fills the page cache and is not measured.
     for round in 0..=rounds {
         let vault = Vault::create(setup, &format!("vault-{round}"), cluster)?;
-        for (step, runs) in STEPS.into_iter().zip(&mut runs) {
+        for (step, runs) in plan.steps.iter().copied().zip(&mut runs) {
             if step == Step::Updated {
                 cluster.update(cluster.keys().div_ceil(UPDATED_IS_ONE_IN), 0).await?;
                 cluster.compact().await?;
@@ -73,22 +84,23 @@ pub(crate) async fn compare(setup: &Setup, cluster: &mut Cluster, rounds: usize)
         }
         vault.remove()?;
     }
-    print(&runs);
+    print(plan, &runs);
     Ok(())
 }
 
-fn print(runs: &[Vec<Run>; STEPS.len()]) {
+fn print(plan: &Plan, runs: &[Vec<Run>; STEPS.len()]) {
     let took = |runs: &[Run]| -> Vec<Duration> { runs.iter().map(|run| run.took).collect() };
     let processor =
         |runs: &[Run]| -> Vec<Duration> { runs.iter().map(|run| run.processor).collect() };
     let theirs = &runs[0];
-    let rows = STEPS.into_iter().zip(runs).map(|(step, own)| {
+    let rows = plan.steps.iter().zip(runs).map(|(step, own)| {
         let peak = own.iter().map(|run| run.peak_anonymous).max().unwrap_or(0);
-        let comparison = if peak <= PEAK_MIB << 20 { "" } else { " ABOVE" };
+        let comparison = if peak <= plan.peak_mib << 20 { "" } else { " ABOVE" };
+        let bound = (*step == Step::First).then_some(plan.ratio);
         [
             step.name().to_owned(),
             seconds(median(&took(own))),
-            against(median_ratio(&took(own), &took(theirs)), step.bound()),
+            against(median_ratio(&took(own), &took(theirs)), bound),
             seconds(median(&processor(own))),
             against(median_ratio(&processor(own), &processor(theirs)), None),
             format!("{}{comparison}", mebibytes(peak)),
@@ -108,17 +120,13 @@ pub(crate) struct First {
 }
 
 /// Creates and measures both.
-pub(crate) async fn first(setup: &Setup, cluster: &Cluster, huge: bool) -> Result<First> {
-    let bound_mib: u64 = if huge { 256 } else { 128 };
+pub(crate) async fn first(setup: &Setup, cluster: &Cluster) -> Result<First> {
+    let bound_mib = USUAL.peak_mib;
     let (vault, plain) =
         (Vault::create(setup, "vault", cluster)?, setup.dir.join("plain/snapshot.db"));
     std::fs::create_dir_all(setup.dir.join("plain"))?;
     let theirs = measure(&mut upstream_save(cluster.etcd(), &plain), &setup.dir.join("save.log"))?;
     let plain_bytes = std::fs::metadata(&plain)?.len();
-    if huge {
-        // No other part reads it, and both programs should have the same room in the page cache.
-        std::fs::remove_file(&plain)?;
-    }
     let first = vault.backup()?;
     let again = vault.backup()?;
     let within = first.run.peak_anonymous.max(again.run.peak_anonymous) <= bound_mib << 20;

@@ -226,23 +226,24 @@ async fn bench(arguments: &Arguments) -> Result<()> {
         return Ok(std::fs::remove_dir_all(&setup.dir)?);
     }
     let mut cluster = Cluster::boot(&setup, &plain, &spec).await?;
-    if !arguments.huge && wanted(Part::Backup) {
-        backup::compare(&setup, &mut cluster, arguments.runs).await?;
+    if wanted(Part::Backup) {
+        let plan = if arguments.huge { &backup::HUGE } else { &backup::USUAL };
+        backup::compare(&setup, &mut cluster, plan, arguments.runs).await?;
     }
-    if arguments.only == [Part::Backup] && !arguments.huge {
+    if arguments.huge || arguments.only == [Part::Backup] {
         cluster.stop().await;
         return Ok(std::fs::remove_dir_all(&setup.dir)?);
     }
-    let first = backup::first(&setup, &cluster, arguments.huge).await?;
-    if !arguments.huge && wanted(Part::Recovery) {
+    let first = backup::first(&setup, &cluster).await?;
+    if wanted(Part::Recovery) {
         cluster.stop().await;
         recovery::compare(&setup, &first, arguments.runs).await?;
         cluster.start().await;
     }
-    if !arguments.huge && wanted(Part::Growth) {
+    if wanted(Part::Growth) {
         growth::compare(&setup, &mut cluster, &first, &updates(arguments)).await?;
     }
-    if !arguments.huge && wanted(Part::Day) {
+    if wanted(Part::Day) {
         day::simulate(&setup, &mut cluster, arguments.hours).await?;
     }
     cluster.stop().await;
