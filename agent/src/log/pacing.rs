@@ -121,7 +121,7 @@ mod tests {
         #[test]
         fn no_mix_of_loads_pauses_a_heavy_watch_or_soon_after_a_missed_lease(
             stretches in prop::collection::vec(
-                (1..300u32, 0..12u32, 6..24u32, prop::bool::weighted(0.05)),
+                (1..300u32, 0..14u32, 6..24u32, prop::bool::weighted(0.05)),
                 1..12,
             ),
         ) {
