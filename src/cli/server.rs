@@ -50,6 +50,10 @@ pub(super) fn restart_with_purge_delay(ms: u32) {
     else {
         return;
     };
+    // Started as `ld-linux.so holdfast`, as from a mount with noexec.
+    if program.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"ld-")) {
+        return;
+    }
     let arguments: Vec<OsString> = arguments.collect();
     // `exec` returns only if it fails. Then the program runs without the setting.
     let _ = Command::new(program)

@@ -270,8 +270,8 @@ impl RestorePlan {
             return Err(PlanError::Space { data_dir: place.data_dir, free, need });
         }
         let member = PlannedMember::of(request, &founding);
-        let mut command = start_command("etcd", &member, &place, &request.tls);
-        command.extend(quota.flag(size.database_bytes).into_iter().flatten());
+        let command = start_command("etcd", &member, &place, &request.tls);
+        let command = quota.add_to(&command, size.database_bytes);
         let mut notes = selected.notes.clone();
         notes.extend(quota.note(size.database_bytes));
         notes.extend(print::startup_problems(&member, &place, request).iter().map(Note::remark));

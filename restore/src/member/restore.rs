@@ -196,7 +196,7 @@ pub async fn restore(
         digest_compared: verified.digest_compared,
         from_log: verified.facts.is_from_log(),
         steps: steps.all,
-        command: plan.command.clone(),
+        command: plan.quota.add_to(&plan.command, rebuilt.summary.size_bytes),
         kubelet: plan.kubelet.clone(),
         joining: plan.joining.clone(),
         cleaned_up: recovered != Recovered::Clean,

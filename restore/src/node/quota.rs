@@ -32,13 +32,19 @@ impl Quota {
         Quota { bytes, source }
     }
 
-    /// The flag for the printed command: this quota, doubled until the database has room in it.
-    pub(crate) fn flag(&self, size_bytes: u64) -> Option<[String; 2]> {
+    /// A start command with this quota, doubled until a database of this size has room in it.
+    pub(crate) fn add_to(&self, command: &[String], size_bytes: u64) -> Vec<String> {
+        const FLAG: &str = "--quota-backend-bytes";
         let mut bytes = self.bytes.max(1);
         while is_nearly_full(size_bytes, bytes) && bytes <= u64::MAX / 4 {
             bytes *= 2;
         }
-        (bytes != DEFAULT_BYTES).then(|| ["--quota-backend-bytes".to_owned(), bytes.to_string()])
+        let command = match command {
+            [others @ .., flag, _] if flag == FLAG => others,
+            all => all,
+        };
+        let flag = (bytes != DEFAULT_BYTES).then(|| [FLAG.to_owned(), bytes.to_string()]);
+        command.iter().cloned().chain(flag.into_iter().flatten()).collect()
     }
 
     /// A warning if a database of this size leaves less than a fifth of it.
@@ -50,8 +56,8 @@ impl Quota {
     pub(crate) fn note(&self, size_bytes: u64) -> Option<Note> {
         is_nearly_full(size_bytes, self.bytes).then(|| {
             Note::warning(format!(
-                "the database has {}, and {} is {}. Above it etcd refuses writes: start it \
-                 with a higher --quota-backend-bytes",
+                "the database has {}, and {} is {}. Above it etcd refuses writes: its \
+                 settings need a higher --quota-backend-bytes",
                 text::bytes(size_bytes),
                 self.source,
                 text::bytes(self.bytes)
@@ -62,4 +68,17 @@ impl Quota {
 
 fn is_nearly_full(size_bytes: u64, quota_bytes: u64) -> bool {
     size_bytes > quota_bytes / 5 * 4
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_real_size_corrects_the_quota_that_the_estimate_gave() {
+        let quota = Quota { bytes: 100, source: "" };
+        let planned = quota.add_to(&["etcd".to_owned()], 80);
+        assert_eq!(planned, ["etcd", "--quota-backend-bytes", "100"]);
+        assert_eq!(quota.add_to(&planned, 170), ["etcd", "--quota-backend-bytes", "400"]);
+    }
 }

@@ -39,7 +39,7 @@ pub(crate) async fn start_member(version: &str, data_dir: &str) -> Etcd {
 /// Starts a restored member with the quota that the restore has printed. That may only be a larger
 /// one after a warning.
 pub(crate) async fn start_restored(version: &str, data_dir: &str, printed: &str) -> Etcd {
-    let mut values = printed.split("--quota-backend-bytes ").skip(1);
+    let mut values = printed.rsplit("--quota-backend-bytes ");
     let quota = values.find_map(|rest| rest.split_whitespace().next()?.parse().ok());
     let quota = quota.filter(|_| printed.contains("Above it etcd refuses writes"));
     start_with_quota(version, data_dir, quota.unwrap_or(QUOTA_BYTES)).await
