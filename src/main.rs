@@ -5,14 +5,12 @@
 //! (from clap); 3 if `recover` has done its part, but the node does not work yet. `salvage` has
 //! 3 for a partial result, and 4 for none.
 
-#[macro_use]
 mod cli;
 
 /// The system's allocator is slow with many small allocations from many threads.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-use holdfast_agent::config::sandbox;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -32,13 +30,12 @@ fn main() -> ExitCode {
         return code;
     }
     let arguments = cli::help::parse();
-    match cli::dispatch(arguments) {
-        Ok(code) => code,
-        Err(error) => {
-            errln!("holdfast: {}", sandbox::explain(cli::describe(&error)));
-            ExitCode::FAILURE
-        }
-    }
+    let code = cli::dispatch(arguments).unwrap_or_else(|error| {
+        cli::report_failure(&error);
+        ExitCode::FAILURE
+    });
+    cli::json::print(code == ExitCode::SUCCESS);
+    code
 }
 
 /// A reader such as `head` may close the pipe at any line. Then the process exits with SIGPIPE's

@@ -3,6 +3,7 @@
 
 Each version gets the 24 kinds of damage in salvage/damage.py, and its share of the power cuts. A cut falls on any
 commit with the same chance. A fifth as many are aimed at compactions and defragmentations, and counted apart.
+Those move old records, so a cut can take their only copy; then only a backup that the WAL reaches helps.
 
 Then come histories with a second act (salvage/acts.py), after which `salvage` and `recover` are judged (salvage/judge.py).
 A failure names the options that repeat its history.

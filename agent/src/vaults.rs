@@ -12,6 +12,9 @@ pub mod keys;
 pub mod manual_prune;
 pub mod packing;
 mod repair;
+pub(crate) mod secret_file;
+#[doc(hidden)]
+pub mod sheet;
 pub mod verify;
 
 pub use findings as drills;
@@ -36,7 +39,7 @@ use holdfast_vault::relief::{ListedRelief, begun_since, key_service_away};
 use holdfast_vault::store::Address;
 use holdfast_vault::vault::Vault;
 use holdfast_vault::{Store, StoreError, StoreOptions};
-use std::io::{ErrorKind, Read as _};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
@@ -202,15 +205,7 @@ pub fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, OpenError> {
             _ => format!("the key file cannot be read: {error}"),
         })
     };
-    let file = std::fs::File::open(path).map_err(cannot)?;
-    let length = file.metadata().map_err(cannot)?.len();
-    // The buffer gets its full size at once, because a growing buffer leaves copies of keys in
-    // memory. One more byte than allowed shows that a file is too long.
-    let limit = document::LONGEST_BYTES + 1;
-    let capacity = usize::try_from(length.min(limit)).unwrap_or_default();
-    let mut bytes = Zeroizing::new(Vec::with_capacity(capacity + 1));
-    file.take(limit).read_to_end(&mut bytes).map_err(cannot)?;
-    Ok(bytes)
+    secret_file::read(path).map_err(cannot)
 }
 
 fn read_recovery_key(path: &Path) -> Result<RecoveryKey, OpenError> {

@@ -1,4 +1,7 @@
 //! The member's process: takes one step after another, until its server has stopped.
+//!
+//! If no quorum remains at SIGTERM, the member stores a snapshot with the writes that the vault
+//! lacks, and exits with 1 if that fails. Replicas get that snapshot only after the next start.
 
 use crate::backups::Backups;
 use crate::context::{Context, describe};

@@ -33,7 +33,7 @@ install -d "$doc/examples"
 cp -RL etc/{agent.yaml,encryption.yaml,prometheus,grafana,kubernetes,helm} "$doc/examples"
 install -D -m 644 -t "$doc/examples/compose" etc/compose/{compose,agent}.yaml
 # The manual links to these files by their places in the repository.
-cp -R --parents README.md SECURITY.md CHANGELOG.md CONTRIBUTING.md LICENSE docs systemd vault/proto/vault.proto "$doc"
+cp -R --parents README.md SECURITY.md CHANGELOG.md CONTRIBUTING.md LICENSE docs systemd tests/promises.md vault/proto/vault.proto "$doc"
 ln -s examples "$doc/etc"
 cp etc/packages/debian/copyright "$doc/copyright"
 etc/packages/licences.py | gzip -9n >"$doc/third-party-licences.txt.gz"

@@ -2,16 +2,15 @@
 //!
 //! The files are not merged. A recovery takes one file, so the verdict must hold for one.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, anyhow, ensure};
-use holdfast_agent::vaults::{self, ConnectKms, KeyFiles};
-use holdfast_policies::document::read_text;
+use holdfast_agent::vaults::sheet::Sheet;
+use holdfast_agent::vaults::{ConnectKms, KeyFiles};
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::keys::{KeyName, Providers, Sealing, WrapError};
 use holdfast_vault::{Vault, VaultError, VaultOptions, hidden};
-use zeroize::Zeroizing;
 
 use crate::Location;
 use crate::search::Failure;
@@ -36,14 +35,6 @@ struct KeyFile {
     /// The flags that give it to another command.
     flags: Vec<String>,
     sheet: Option<Sheet>,
-}
-
-/// The cluster that a recovery sheet names in its comments.
-#[derive(Debug)]
-pub(crate) struct Sheet {
-    pub(crate) path: PathBuf,
-    pub(crate) address: String,
-    pub(crate) fingerprint: String,
 }
 
 /// An open copy of a cluster.
@@ -218,21 +209,5 @@ impl KeyFile {
             !wraps.any(|wrap| self.has(&wrap.provider_kind, &wrap.provider_name, &wrap.key_id))
         });
         lacking.count()
-    }
-}
-
-impl Sheet {
-    /// `None`: it is a plain key file, or a pipe, which can be read only once.
-    fn read(path: &Path) -> Option<Sheet> {
-        let bytes = path.is_file().then(|| vaults::read(path).ok())??;
-        let text = Zeroizing::new(read_text(&bytes).ok()?.into_owned());
-        let field = |name: &str| {
-            text.lines().find_map(|line| match Vec::from_iter(line.split_whitespace())[..] {
-                ["#", own, value] if own == name => Some(value.to_owned()),
-                _ => None,
-            })
-        };
-        let (address, fingerprint) = (field("Vault")?, field("Fingerprint")?);
-        Some(Sheet { path: path.to_owned(), address, fingerprint })
     }
 }

@@ -8,6 +8,11 @@
 //!
 //! The invariants stand in the header of each file;
 //! docs/internals/decisions/0004-one-writer-three-threads.md explains the threads.
+//!
+//! Unlike upstream, downgrades are checked twice a second, whatever `--downgrade-check-time` says;
+//! `member update` refuses invalid peer URLs; after a crash, a single member delays reads until its
+//! first commit; without room for a whole segment, the WAL grows in steps of 1 MiB; a failed commit
+//! stops the member without a panic.
 
 mod applied;
 mod apply_thread;

@@ -4,6 +4,9 @@
 //! the response message is converted back. In JSON, 64-bit numbers are strings, bytes are base64,
 //! zero values are omitted, enums are names, unknown fields are ignored, and field names are those
 //! of upstream's `.proto` files.
+//!
+//! Unlike upstream, the gateway and the HTTP pages also work over HTTP/2 without TLS, a timeout
+//! above 292 years means no limit, and `"7.0"` as a number and `1.0` as an enum are refused.
 
 mod call;
 mod json;

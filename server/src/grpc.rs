@@ -3,6 +3,9 @@
 //!
 //! The services themselves (KV, Watch, Lease, …) are passed in as tonic routes and wrapped by
 //! [`Gate`].
+//!
+//! Unlike upstream, an expired `grpc-timeout` always gives a gRPC status, as does an invalid or
+//! empty one over TLS. PUT and `application/grpc-web` are accepted.
 
 pub(crate) mod deadline;
 pub mod fast_path;

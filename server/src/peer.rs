@@ -17,6 +17,9 @@
 //! - Sending never waits. Each peer has its own bounded queues and tasks, so a slow or silent peer
 //!   delays no other. A message without room is dropped, and raft repeats what matters.
 //! - No message is sent twice, because a forwarded proposal would be applied twice.
+//!
+//! The protocol cannot tell a forged message with the right ids from a real one, nor a replayed
+//! proposal from a new one. Only TLS keeps these out.
 
 mod admission;
 mod client;

@@ -4,6 +4,9 @@
 //! Invariants:
 //! - A failed handshake costs one connection and one log line.
 //! - Replacing a certificate's files needs no restart.
+//!
+//! A CA that requires an explicit policy in a critical extension is refused. A chain with name
+//! constraints must not have a leaf with `CA:TRUE`, the usage "any", or critical policy extensions.
 
 mod ciphers;
 mod error_text;

@@ -2,13 +2,15 @@
 //!
 //! A restore needs the binary, the keys and the store's address, and nothing else. Keys are read
 //! from files, never from arguments. Flags take precedence over environment variables, these over
-//! `--config`, and that over [`DEFAULT_CONFIG`], which is read only if something is missing.
+//! `--config`, and that over [`DEFAULT_CONFIG`], which is read only if something is missing. A
+//! recovery sheet supplies the address last, and then the vault must have its fingerprint.
 
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use holdfast_agent::config::credentials::Credentials;
 use holdfast_agent::config::{Config, ConfigError, VaultConfig};
 use holdfast_agent::report::notes;
+use holdfast_agent::vaults::sheet::Sheet;
 use holdfast_agent::vaults::{self, ConnectKms, KeyFiles};
 use holdfast_policies::moment::{Direction, Moment, MomentError};
 use holdfast_vault::hidden::LogSearch;
@@ -74,7 +76,7 @@ fn parse_past_time(text: &str) -> Result<Timestamp, MomentError> {
 /// The keys that open a vault.
 #[derive(Args)]
 pub(crate) struct KeyArguments {
-    /// Kubernetes EncryptionConfiguration file with the vault's keys
+    /// The vault's key file, or its recovery sheet, which also supplies the address
     #[arg(long, help_heading = VAULT, value_name = "FILE", env = "HOLDFAST_KEYS")]
     keys: Option<PathBuf>,
     /// File with the recovery key, as printed by `vault init --recovery`; opens the vault without
@@ -109,6 +111,10 @@ pub(crate) struct VaultPlace {
     /// The configuration file that supplied what no flag gave.
     config_file: Option<PathBuf>,
     as_of: Option<Timestamp>,
+    /// The key file, if that is a recovery sheet.
+    sheet: Option<Sheet>,
+    /// The fingerprint that the vault must have.
+    pub(crate) fingerprint: Option<String>,
     /// Whether every object must be read under its own name, and not from a cache.
     pub(crate) is_drilled: bool,
 }
@@ -166,6 +172,9 @@ impl KeyArguments {
         };
         let vault = config.as_ref().map(|config| config.vault.clone());
         let configured = vault.as_ref().map(VaultConfig::address);
+        let sheet = self.keys.as_deref().and_then(Sheet::read);
+        let naming = sheet.as_ref().filter(|_| url.is_none() && configured.is_none());
+        let url = url.or(naming.map(|sheet| sheet.address.as_ref()));
         let address = match (url.map(given).transpose()?, configured) {
             (Some(given), Some(configured)) => {
                 // For another vault than its own, only the keys of the default file are used.
@@ -179,8 +188,8 @@ impl KeyArguments {
             (None, Some(configured)) => configured?,
             (None, None) => bail!(
                 "no vault was named and {DEFAULT_CONFIG} does not exist: give the vault's address (--from \
-                 s3://bucket/prefix or file:///path; for `vault init` as its first argument), or \
-                 --config with the agent's configuration"
+                 s3://bucket/prefix or file:///path; for `vault init` as its first argument), \
+                 --keys with its recovery sheet, or --config with the agent's configuration"
             ),
         };
         let mut files = vault.as_ref().map(vaults::key_files).unwrap_or_default();
@@ -200,6 +209,9 @@ impl KeyArguments {
         files.exposures().for_each(|text| errln!("Warning: {text}"));
         let usual = vault.as_ref().map(|vault| vault.credentials.clone()).unwrap_or_default();
         let configured = config.as_ref().and_then(|config| config.vault.cluster_id.clone());
+        // The sheet's fingerprint is that of its own cluster.
+        let naming = naming.filter(|_| self.cluster.is_none());
+        let configured = configured.or_else(|| naming?.cluster.clone());
         let place = vaults::VaultPlace {
             store_number: vault
                 .as_ref()
@@ -213,6 +225,8 @@ impl KeyArguments {
         };
         Ok(VaultPlace {
             is_drilled: false,
+            fingerprint: naming.map(|sheet| sheet.fingerprint.clone()),
+            sheet,
             place,
             config,
             config_file: config_file.filter(|_| vault.is_some()),
@@ -329,6 +343,7 @@ impl VaultPlace {
         configure: impl FnOnce(&mut VaultOptions),
     ) -> anyhow::Result<Vault> {
         let mut options = self.place.options();
+        options.fingerprint.clone_from(&self.fingerprint);
         configure(&mut options);
         let mut store = self.place.store(false).map_err(|error| self.with_source(error.into()))?;
         if let Some(time) = self.as_of {
@@ -342,6 +357,17 @@ impl VaultPlace {
             Ok(vault) => vault,
             Err(error) => return Err(self.explain(&store, error).await),
         };
+        // A sheet is also a key file, which may serve other vaults.
+        if let Some(sheet) = self.sheet.as_ref().filter(|_| vault.relief_of().is_none())
+            && !vault.has_fingerprint(&sheet.fingerprint)
+        {
+            let (own, path) = (store.address(), sheet.path.display());
+            errln!(
+                "WARNING: this is not the cluster of the recovery sheet. The vault at {own} has \
+                 another fingerprint than {path}, which was written for {}",
+                sheet.address
+            );
+        }
         for gap in vault.chain().gaps() {
             errln!("Warning: {gap}");
         }

@@ -96,7 +96,7 @@ pub(crate) fn run(arguments: &AgentArguments, log: &LogArguments) -> anyhow::Res
         return test_hooks(&config, &arguments.config);
     }
     if arguments.once {
-        return once(config, arguments.take_over).map(|()| ExitCode::SUCCESS);
+        return once(config, arguments.take_over).map(|_| ExitCode::SUCCESS);
     }
     holdfast_appliance::end_with_parent();
     let file = ConfigFile { path: arguments.config.clone(), log: log.clone() };
@@ -106,7 +106,7 @@ pub(crate) fn run(arguments: &AgentArguments, log: &LogArguments) -> anyhow::Res
 }
 
 /// Takes one backup, and prints its result.
-pub(super) fn once(config: Config, takes_over: bool) -> anyhow::Result<()> {
+pub(super) fn once(config: Config, takes_over: bool) -> anyhow::Result<RoundReport> {
     let mode = if takes_over { Mode::TakeOver } else { Mode::Once };
     let directory = config.state_directory.clone();
     let progress = Progress::start("Receiving", stream_progress);
@@ -114,7 +114,7 @@ pub(super) fn once(config: Config, takes_over: bool) -> anyhow::Result<()> {
     drop(progress);
     let Outcome::Round(report) = outcome? else { bail!("stopped by a signal") };
     print(&report, &AgentState::load(&directory).unwrap_or_default().cluster_name);
-    Ok(())
+    Ok(*report)
 }
 
 fn test_hooks(config: &Config, file: &Path) -> anyhow::Result<ExitCode> {

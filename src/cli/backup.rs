@@ -2,6 +2,7 @@
 
 use super::access::{CredentialsArgument, DEFAULT_CONFIG, connect};
 use super::logging::{self, LogArguments};
+use super::store::Output;
 use super::target::{TargetArguments, path_in, user_state_directory};
 use super::{agent, creation, describe, runtime};
 use anyhow::{Context, anyhow, bail, ensure};
@@ -42,6 +43,9 @@ pub(crate) struct BackupArguments {
     /// The agent's configuration [default: /etc/holdfast/agent.yaml] [env: HOLDFAST_CONFIG]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    output: Output,
     #[command(flatten)]
     credentials: CredentialsArgument,
     #[command(flatten)]
@@ -64,10 +68,21 @@ pub(crate) fn run(arguments: &BackupArguments, log: &LogArguments) -> anyhow::Re
     }
     // Some errors advise a change in this directory, whose name the user cannot guess.
     let own = (!config.has_file()).then(|| config.state_directory.clone());
-    agent::once(config, arguments.take_over).map_err(|error| match own {
+    let report = agent::once(config, arguments.take_over).map_err(|error| match own {
         Some(path) => anyhow!("{} (state directory: {})", describe(&error), path.display()),
         None => error,
     })?;
+    if arguments.output == Output::Json {
+        super::json::set(serde_json::json!({
+            "stored": report.stored,
+            "snapshot": report.entry.number,
+            "revision": report.entry.revision,
+            "records": report.entry.record_count,
+            "added_bytes": if report.stored { report.entry.uploaded_bytes } else { 0 },
+            "alarms": Vec::from_iter(report.alarms.iter().map(ToString::to_string)),
+            "warnings": report.warnings,
+        }));
+    }
     Ok(ExitCode::SUCCESS)
 }
 

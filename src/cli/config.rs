@@ -64,7 +64,7 @@ fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode> {
     match arguments.output {
         Output::Json => {
             let report = json!({"file": file, "findings": findings, "checked_by": runner});
-            println!("{}", serde_json::to_string_pretty(&report)?);
+            crate::cli::json::set(serde_json::to_value(&report)?);
         }
         Output::Table => print(&file, &findings, &runner, arguments.connect),
     }

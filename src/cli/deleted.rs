@@ -104,7 +104,7 @@ fn print(
         }
     }
     if arguments.output == Output::Json {
-        writeln!(out, "{:#}", Value::from(entries))?;
+        crate::cli::json::set(entries.into());
     }
     out.flush()
 }

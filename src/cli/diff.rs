@@ -5,7 +5,7 @@ use super::input::InputArguments;
 use super::point::PointArguments;
 use super::progress::Progress;
 use super::store::Output;
-use super::{describe, now_ms, runtime};
+use super::{now_ms, runtime};
 use anyhow::ensure;
 use clap::Args;
 use holdfast_restore::browse::diff::{Change, diff};
@@ -60,7 +60,7 @@ pub(crate) fn run(arguments: &DiffArguments) -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
         Err(error) => {
-            errln!("holdfast: {}", describe(&error));
+            super::report_failure(&error);
             ExitCode::from(2)
         }
     }

@@ -43,7 +43,7 @@ pub(crate) fn run(arguments: &DoctorArguments) -> anyhow::Result<ExitCode> {
     // A thread may still wait for a file server.
     runtime.shutdown_background();
     match arguments.output {
-        Output::Json => println!("{:#}", care::as_json(&report)),
+        Output::Json => crate::cli::json::set(care::as_json(&report)),
         Output::Table => print(&report),
     }
     Ok(if report.needs().next().is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE })

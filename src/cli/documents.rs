@@ -83,12 +83,7 @@ fn the_command_line_accepts_every_documented_command() {
             // `…` stands for what is left out.
             let may_be_incomplete =
                 may_be_incomplete || words.iter().any(|word| word.contains('…'));
-            let mut given: Vec<_> = words.iter().filter(|word| !word.contains('…')).collect();
-            // The runbooks set it by ETCDCTL_ENDPOINTS.
-            let endpoint = "--endpoint=https://10.0.0.1:2379".to_owned();
-            if words[1] == "grow" && !words.iter().any(|word| word.starts_with("--endpoint")) {
-                given.push(&endpoint);
-            }
+            let given: Vec<_> = words.iter().filter(|word| !word.contains('…')).collect();
             let has_placeholder =
                 words.iter().any(|word| word.chars().all(|c| c.is_ascii_uppercase()));
             seen += 1;

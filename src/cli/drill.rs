@@ -6,6 +6,7 @@ use super::point::PointArguments;
 use super::progress::Progress;
 use super::runtime;
 use super::store::Output;
+use super::terminal::takes_stdout;
 use super::vault::check::{record, tell_agent};
 use anyhow::{Context, ensure};
 use clap::Args;
@@ -86,6 +87,10 @@ impl DrillArguments {
 
 /// Writes the page of `--report`, but over no other kind of file.
 pub(super) fn write_page(file: &Path, page: &str) -> anyhow::Result<()> {
+    if takes_stdout(file)? {
+        print!("{page}");
+        return Ok(());
+    }
     ensure!(
         !is_other_file(file),
         "{} exists and is not a report of a drill; give --report another file",
@@ -130,7 +135,11 @@ pub(super) fn default_directory(config: Option<&Config>) -> PathBuf {
 
 pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
     // If this process is killed, the page of an earlier drill must not stand for this one.
-    arguments.write_page(&page_of_error("It has begun and has not ended.", super::now_ms()))?;
+    if let Some(file) = &arguments.report
+        && !takes_stdout(file)?
+    {
+        write_page(file, &page_of_error("It has begun and has not ended.", super::now_ms()))?;
+    }
     let runtime = runtime()?;
     let result = runtime.block_on(prove_unless_stopped(arguments));
     // Nothing that a stopped drill still computes is of use.
@@ -229,7 +238,7 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         Output::Json => {
             let mut fields = serde_json::to_value(&report)?;
             fields["cluster_name"] = vault.cluster_name().into();
-            println!("{fields:#}");
+            crate::cli::json::set(fields);
         }
         Output::Table if vault.cluster_name().is_empty() => outln!("{report}"),
         Output::Table => outln!("{report}\n  cluster {}", vault.cluster_name()),

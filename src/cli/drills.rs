@@ -48,7 +48,7 @@ pub(crate) fn run(arguments: &DrillsArguments) -> anyhow::Result<ExitCode> {
         write_page(file, &page_of_aged_period(&audit))?;
     }
     match arguments.output {
-        Output::Json => println!("{}", serde_json::to_string_pretty(&audit)?),
+        Output::Json => crate::cli::json::set(serde_json::to_value(&audit)?),
         Output::Table => print(&audit),
     }
     Ok(ExitCode::SUCCESS)
@@ -56,7 +56,7 @@ pub(crate) fn run(arguments: &DrillsArguments) -> anyhow::Result<ExitCode> {
 
 fn print(audit: &AgedAudit) {
     outln!("Drills of {}, {} (UTC)", audit.name(), audit.period);
-    println!("{}", table(audit));
+    super::terminal::print_for_people(&table(audit).to_string());
     outln!("Drills: {}", audit.drills_summary());
     outln!("Days: {}", audit.days_summary());
     audit.recovery_summary().iter().for_each(|times| outln!("Recovery time: {times}"));

@@ -101,7 +101,7 @@ pub(crate) fn run(command: FilesCommand) -> anyhow::Result<ExitCode> {
         FilesCommand::Ls { which, output } => {
             let (nodes, code) = runtime()?.block_on(which.read())?;
             match output {
-                Output::Json => println!("{:#}", Value::from_iter(nodes.iter().map(as_json))),
+                Output::Json => crate::cli::json::set(Value::from_iter(nodes.iter().map(as_json))),
                 Output::Table => nodes.iter().for_each(print),
             }
             Ok(code)

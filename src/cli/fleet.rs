@@ -49,7 +49,7 @@ pub(crate) fn run(arguments: &FleetArguments) -> anyhow::Result<ExitCode> {
             Output::Table => outln!("{}.", headline(&lines)),
             Output::Json => {
                 let clusters = Vec::from_iter(lines.iter().map(as_json));
-                println!("{:#}", json!({"ok": is_ok, "clusters": clusters}));
+                crate::cli::json::set(json!({"ok": is_ok, "clusters": clusters}));
             }
         }
         Ok(if is_ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -5,6 +5,7 @@ use super::{help, reference};
 use anyhow::Context;
 use clap::Args;
 use clap_complete::Shell;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -18,13 +19,13 @@ pub(crate) struct GenerateArguments {
     /// Write the reference of commands, configuration and metrics into this directory
     #[arg(long, value_name = "DIRECTORY")]
     reference: Option<PathBuf>,
-    /// Write completions for bash into this file
+    /// Write completions for bash into this file, or - to print them
     #[arg(long, value_name = "FILE")]
     bash_completion: Option<PathBuf>,
-    /// Write completions for fish into this file
+    /// Write completions for fish into this file, or - to print them
     #[arg(long, value_name = "FILE")]
     fish_completion: Option<PathBuf>,
-    /// Write completions for zsh into this file
+    /// Write completions for zsh into this file, or - to print them
     #[arg(long, value_name = "FILE")]
     zsh_completion: Option<PathBuf>,
 }
@@ -59,5 +60,8 @@ pub(crate) fn run(arguments: &GenerateArguments) -> anyhow::Result<ExitCode> {
 fn write_completion(shell: Shell, file: &Path) -> anyhow::Result<()> {
     let mut text = Vec::new();
     clap_complete::generate(shell, &mut help::command(), "holdfast", &mut text);
+    if super::terminal::takes_stdout(file)? {
+        return Ok(super::browse::written(std::io::stdout().write_all(&text))?);
+    }
     std::fs::write(file, text).with_context(|| format!("cannot write {}", file.display()))
 }

@@ -81,8 +81,7 @@ pub(crate) fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
         }
         let what = if arguments.prefix { "no key begins with" } else { "no such key:" };
         let (number, key) = (selected.number, printable(&key));
-        errln!("holdfast: {what} {key} in snapshot {number} (revision {revision})");
-        Ok(ExitCode::FAILURE)
+        anyhow::bail!("{what} {key} in snapshot {number} (revision {revision})")
     })
 }
 
@@ -124,8 +123,10 @@ impl Printer {
 
     fn end(&mut self) -> std::io::Result<()> {
         if self.format == OutputFormat::Json {
+            let empty = json!({"header": {"revision": self.revision}});
             match self.count {
-                0 => writeln!(self.out, "{}", json!({"header": {"revision": self.revision}}))?,
+                0 if super::json::is_requested() => super::json::set(empty),
+                0 => writeln!(self.out, "{empty}")?,
                 count => writeln!(self.out, "],\"count\":{count}}}")?,
             }
         }

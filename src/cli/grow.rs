@@ -15,12 +15,17 @@ use std::time::Duration;
 
 /// Arguments of `holdfast grow`.
 #[derive(Args)]
+#[command(mut_arg("endpoints", |flag| flag.required(false)))]
 pub(crate) struct GrowArguments {
     #[command(flatten)]
     etcd: EtcdArguments,
+    /// The agent's configuration; supplies the connection to etcd if there is no --endpoints
+    /// [default: /etc/holdfast/agent.yaml]
+    #[arg(long, value_name = "FILE", env = "HOLDFAST_CONFIG")]
+    config: Option<PathBuf>,
     /// A member to add, as name=peer-url; repeat the option for each member, in the order of
     /// joining
-    #[arg(long = "add", value_name = "NAME=PEER_URL", required = true)]
+    #[arg(long = "add", value_name = "NAME=PEER_URL", required = true, value_delimiter = ',')]
     add: Vec<String>,
     /// Client URL of a member to add, as name=client-url; used in the printed command and to reach
     /// the member
@@ -97,10 +102,30 @@ impl EtcdArguments {
     }
 }
 
+impl GrowArguments {
+    fn connection(&self) -> anyhow::Result<ClientConfig> {
+        let etcd = &self.etcd;
+        if !etcd.endpoints.is_empty() {
+            return etcd.config();
+        }
+        let config = match &self.config {
+            _ if etcd.cacert.is_some() || etcd.cert.is_some() || etcd.user.is_some() => None,
+            Some(path) => Some(holdfast_agent::Config::load(path)?),
+            None => super::access::default_config()?,
+        };
+        let config = config.context("give --endpoints with the client URL of a running member")?;
+        Ok(holdfast_agent::etcd::survey::client_config(&config.etcd)?)
+    }
+}
+
 pub(crate) fn run(arguments: &GrowArguments) -> anyhow::Result<ExitCode> {
+    let (client, members) = (arguments.connection()?, members(arguments)?);
+    for member in &members {
+        super::urls::check_peer_urls(&member.peer_urls, &member.client_urls, &client.endpoints)?;
+    }
     let request = GrowRequest {
-        client: arguments.etcd.config()?,
-        members: members(arguments)?,
+        client,
+        members,
         deadlines: GrowDeadlines { appear: arguments.wait, ..GrowDeadlines::default() },
     };
     runtime()?.block_on(async {

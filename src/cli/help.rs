@@ -1,6 +1,8 @@
 //! The help: commands in groups, examples at the end of each, and lines that fit the terminal.
 
-use super::{Arguments, terminal};
+mod hints;
+
+use super::{Arguments, json, terminal};
 use clap::{Command, CommandFactory, FromArgMatches};
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -17,6 +19,8 @@ pub(super) const GROUPS: [(&str, &[&str]); 7] = [
 ];
 /// One command line on each line.
 const EXAMPLES: &str = include_str!("help/examples.txt");
+/// What has happened, and after a `|` the command for it.
+const SITUATIONS: &str = include_str!("help/situations.txt");
 /// The commands whose first examples end `holdfast --help`.
 const FIRST_STEPS: [&str; 3] = ["backup", "snapshots", "drill"];
 
@@ -25,6 +29,10 @@ pub(super) fn command() -> Command {
     let command = Arguments::command();
     let (header, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
     let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
+    _ = writeln!(template, "\n{header}What has happened, and which command:{header:#}");
+    for (situation, name) in situations() {
+        _ = writeln!(template, "  {situation:52}{literal}{name}{literal:#}");
+    }
     for (title, names) in GROUPS {
         _ = writeln!(template, "\n{header}{title}:{header:#}");
         for member in names.iter().filter_map(|name| command.find_subcommand(name)) {
@@ -34,6 +42,10 @@ pub(super) fn command() -> Command {
     }
     _ = write!(template, "\n{header}Options:{header:#}\n{{options}}{{after-help}}");
     with_examples(command.help_template(template), "holdfast")
+}
+
+fn situations() -> impl Iterator<Item = (&'static str, &'static str)> {
+    SITUATIONS.lines().filter_map(|line| line.split_once('|'))
 }
 
 /// The examples of the command with this path, such as `holdfast vault pin`.
@@ -65,6 +77,11 @@ fn with_examples(command: Command, path: &str) -> Command {
 pub(crate) fn parse() -> Arguments {
     let parsed = command().try_get_matches().and_then(|found| Arguments::from_arg_matches(&found));
     parsed.unwrap_or_else(|error| {
+        let error = hints::improve(error, &command());
+        if error.use_stderr() {
+            json::set_error(error.to_string().split("\n\n").next().unwrap_or_default().trim());
+            json::print(false);
+        }
         let (width, mut stream): (_, Box<dyn std::io::Write>) = match error.use_stderr() {
             true => (terminal::width(std::io::stderr()), Box::new(anstream::stderr())),
             false => (terminal::width(std::io::stdout()), Box::new(anstream::stdout())),
@@ -91,6 +108,14 @@ mod tests {
         names.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(names, grouped);
+    }
+
+    #[test]
+    fn the_manual_has_the_same_table_of_situations() {
+        let page = include_str!("../../docs/guide/how-it-works.md");
+        for (situation, name) in situations() {
+            assert!(page.contains(&format!("| {situation} | [`holdfast {name}`]")), "{situation}");
+        }
     }
 
     #[test]

@@ -163,6 +163,7 @@ pub(crate) fn run(arguments: &JoinArguments) -> anyhow::Result<ExitCode> {
     server::keep_returning_memory();
     let JoinArguments { name, peer_urls, client_urls, .. } = arguments;
     let (name, peer_urls, client_urls) = (name.clone(), peer_urls.clone(), client_urls.clone());
+    super::urls::check_peer_urls(&peer_urls, &client_urls, &arguments.etcd.endpoints)?;
     let member = NewMember { name, peer_urls, client_urls };
     let variables = Variables(server::environment());
     let tls = arguments.tls.files(tls_of(&variables, Node::inspect(Path::new("/")).tls()));

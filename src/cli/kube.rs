@@ -12,7 +12,7 @@ mod undelete;
 use super::access::connect;
 use super::input::InputArguments;
 use super::progress::Progress;
-use super::{describe, given_flags, runtime};
+use super::{given_flags, runtime};
 use anyhow::ensure;
 use clap::{Args, Subcommand};
 use holdfast_kube::keyring::Reason;
@@ -65,7 +65,7 @@ pub(crate) fn run(command: &KubeCommand) -> anyhow::Result<ExitCode> {
             KubeCommand::Get(arguments) => Box::pin(get::run(arguments)).await,
             KubeCommand::Log(arguments) => Box::pin(log::run(arguments)).await,
             KubeCommand::Diff(arguments) => Box::pin(diff::run(arguments)).await.or_else(|error| {
-                errln!("holdfast: {}", describe(&error));
+                super::report_failure(&error);
                 Ok(ExitCode::from(2))
             }),
             KubeCommand::Deleted(arguments) => Box::pin(deleted::run(arguments)).await,

@@ -107,7 +107,7 @@ pub(crate) fn run(command: &MemberCommand) -> anyhow::Result<ExitCode> {
         if let MemberCommand::Status { output, .. } = command {
             match output {
                 Output::Table => outln!("{before}"),
-                Output::Json => println!("{}", serde_json::to_string_pretty(&before)?),
+                Output::Json => crate::cli::json::set(serde_json::to_value(&before)?),
             }
             return Ok(if before.serves { ExitCode::SUCCESS } else { ExitCode::FAILURE });
         }

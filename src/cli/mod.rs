@@ -33,6 +33,7 @@ pub(crate) mod help;
 mod input;
 mod intervals;
 mod join;
+pub(crate) mod json;
 mod kube;
 mod log;
 pub(crate) mod logging;
@@ -59,6 +60,7 @@ mod table;
 mod target;
 pub(crate) mod tools;
 mod top;
+mod urls;
 mod vault;
 
 use anyhow::Context;
@@ -207,6 +209,13 @@ pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Ctl(arguments) => Ok(tools::ctl(&arguments)),
         Command::Utl(arguments) => Ok(tools::utl(&arguments)),
     }
+}
+
+/// Tells people, and with `-o json` also programs, why a command has failed.
+pub(crate) fn report_failure(error: &anyhow::Error) {
+    let message = holdfast_agent::config::sandbox::explain(describe(error));
+    errln!("holdfast: {message}");
+    json::set_error(&message);
 }
 
 /// The runtime for one command. Two workers are enough: heavy work runs on blocking threads.

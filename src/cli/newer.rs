@@ -29,6 +29,7 @@ impl Chosen {
         (vault, place): (&Vault, Option<&VaultPlace>),
         which: &PointArguments,
     ) -> anyhow::Result<Chosen> {
+        which.refuse_future(vault.chain()).await?;
         let selecting = which.select(vault.chain());
         let Some(place) = place else {
             return Ok(Chosen { selected: selecting.await?, objections: Vec::new() });

@@ -9,10 +9,13 @@ use holdfast_restore::browse::{KeyRange, Keys};
 use holdfast_restore::point::{self, Points};
 use holdfast_restore::select::{Selected, Selector};
 use holdfast_vault::chain::Chain;
-use holdfast_vault::restorable::RecoveryPoint;
+use holdfast_vault::restorable::{RecoveryPoint, Restorable, Scope};
 use jiff::{Timestamp, tz::TimeZone};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
+
+/// How far clocks may differ before a time counts as one in the future.
+const CLOCK_TOLERANCE_MS: i64 = 60_000;
 
 /// The options that choose a snapshot, or a revision after one.
 #[derive(Args, Clone, Default)]
@@ -159,6 +162,11 @@ impl PointArguments {
         super::given_flags(flags)
     }
 
+    /// For a command that writes: see [`refuse_future`].
+    pub(crate) async fn refuse_future(&self, chain: &Chain) -> anyhow::Result<()> {
+        refuse_future(self.time.as_ref(), chain).await
+    }
+
     /// Selects the state. Prints which one, unless the options name it.
     pub(crate) async fn select(&self, chain: &Chain) -> anyhow::Result<Selected> {
         ensure!(
@@ -188,6 +196,26 @@ impl PointArguments {
         }
         Ok(selected)
     }
+}
+
+/// Fails for a time that neither this machine nor the vault has reached. It was probably read off
+/// a clock in another zone, and would select the state after the accident.
+pub(super) async fn refuse_future(time: Option<&Moment>, chain: &Chain) -> anyhow::Result<()> {
+    let now = jiff::Zoned::now();
+    let is_after = |time: &Moment, ms: i64| {
+        time.timestamp().as_millisecond() > ms.saturating_add(CLOCK_TOLERANCE_MS)
+    };
+    let known_ms = now.timestamp().as_millisecond().max(chain.head().time_ms);
+    let Some(time) = time.filter(|time| is_after(time, known_ms)) else { return Ok(()) };
+    let newest = Restorable::of(chain, Scope::Newest).await?.recovery_point();
+    ensure!(
+        newest.is_some_and(|newest| !is_after(time, newest.time_ms)),
+        "that time is in the future, so nothing was changed. You gave {time}, but this machine has \
+         {}, and the vault has nothing as late. Add your time zone, as in \"15:00 +01:00\", or leave \
+         the time out for the newest state",
+        now.strftime("%Y-%m-%d %H:%M:%S %:z (%Z)")
+    );
+    Ok(())
 }
 
 /// Prints what is wrong with the selected part of the log.

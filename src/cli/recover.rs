@@ -159,7 +159,7 @@ pub(crate) fn run(arguments: &RecoverArguments) -> anyhow::Result<ExitCode> {
     if arguments.output == Output::Json {
         run.report["error"] = json!(ended.as_ref().err().map(describe));
         run.report["took_ms"] = json!(now_ms() - run.began_ms);
-        println!("{:#}", run.report);
+        super::json::set(run.report);
     }
     ended
 }
@@ -266,6 +266,7 @@ impl Run<'_> {
         mut place: Option<VaultPlace>,
     ) -> anyhow::Result<ExitCode> {
         let (arguments, mut request) = (self.arguments, self.request(place.as_ref())?);
+        super::point::refuse_future(arguments.files_at.as_ref(), vault.chain()).await?;
         if let Some(time) = &arguments.files_at {
             errln!("The files are those as of {time}");
             time.notes.iter().for_each(|note| errln!("  {note}"));
@@ -322,7 +323,10 @@ impl Run<'_> {
 
     fn show(&mut self, plan: &Plan) {
         self.report["plan"] = json!(plan);
-        self.say(format_args!("\n{plan}"));
+        match self.arguments.source.verbose || self.arguments.keeps_data {
+            true => self.say(format_args!("\n{plan}")),
+            false => self.say(format_args!("{plan:#}")),
+        }
     }
 
     /// False if there is nothing to carry out.
@@ -551,7 +555,7 @@ impl Run<'_> {
 
 /// What the agent of a recovered node gets from this command.
 fn supply(place: &VaultPlace) -> anyhow::Result<Supply> {
-    let keys = place.key_file.as_ref().filter(|path| path.is_file()).map(std::fs::read);
+    let keys = place.key_file.as_ref().map(|path| holdfast_agent::vaults::read(path));
     let stores = match &place.configured {
         Some(config) => super::setup::stores_of(config),
         None => vec![place.place.address.clone()],
@@ -559,7 +563,7 @@ fn supply(place: &VaultPlace) -> anyhow::Result<Supply> {
     let environment = place.place.credentials.environment().without_home(&stores);
     Ok(Supply {
         address: Some(place.place.address.clone()).filter(|_| !place.is_past()),
-        keys: keys.transpose()?.map(secret),
+        keys: keys.transpose()?.map(|keys| secret(&keys[..])),
         credentials: secret(environment.as_file().as_bytes()),
     })
 }

@@ -5,13 +5,15 @@ pub(crate) mod member;
 use super::newer::{Chosen, print_last_lines};
 use super::progress::Progress;
 use super::source::SourceArguments;
-use super::{now_ms, runtime};
+use super::store::Output;
+use super::urls::check_peer_urls;
+use super::{json, now_ms, report_failure, runtime};
 use clap::Args;
 use holdfast_core::versions::EtcdVersion;
 use holdfast_restore::node::Node;
 use holdfast_restore::plan::{BumpChoice, Host, PlannedSnapshot, RestorePlan, RestoreRequest};
 use holdfast_restore::point;
-use holdfast_restore::restore::restore;
+use holdfast_restore::restore::{RestoreReport, restore};
 use holdfast_restore::select::Selected;
 use holdfast_restore::server::{ServerProgram, version_of};
 use holdfast_restore::state::StateReader;
@@ -49,10 +51,14 @@ pub(crate) struct RestoreArguments {
     /// Print the plan without changing anything
     #[arg(long = "dry-run", alias = "plan-only")]
     plan_only: bool,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    output: Output,
 }
 
 /// Arguments of `holdfast undo`.
 #[derive(Args)]
+#[command(after_help = "To undo a write, use `holdfast revert` or `holdfast kube revert`.")]
 pub(crate) struct UndoArguments {
     /// The data directory that `restore` has replaced [default: undo the last `recover`, with its
     /// files, and start the node as it was]
@@ -65,18 +71,12 @@ pub(crate) struct UndoArguments {
 
 pub(crate) fn run(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
     super::server::restart_with_purge_delay(super::server::FRAME_PURGE_DELAY_MS);
-    let member = match arguments.member.member(&Node::inspect(Path::new("/"))) {
-        Ok(member) => member,
-        Err(missing) => {
-            // clap's exit code for an incomplete command line.
-            errln!("holdfast: {missing:#}");
-            return Ok(ExitCode::from(2));
-        }
-    };
-    if let Some(manifest) = member.manifest.as_ref().filter(|_| !member.from_manifest.is_empty()) {
-        errln!("Taken from {}: {}", manifest.path.display(), member.from_manifest.join(" "));
+    let node = Node::inspect(Path::new("/"));
+    match arguments.member.data_dir(&node) {
+        Err(missing) => return Ok(incomplete(&missing)),
+        Ok(_) if arguments.plan_only => {}
+        Ok(data_dir) => Place::inspect(&data_dir)?.check_not_running()?,
     }
-    member.warnings.iter().for_each(|warning| errln!("{warning}"));
     runtime()?.block_on(async {
         let source = &arguments.source;
         let file = source.file.import(&source.vault, &std::env::temp_dir()).await?;
@@ -87,15 +87,22 @@ pub(crate) fn run(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
                 (source.select(&place, &vault).await?, vault)
             }
         };
-        selected.notes.extend(member.warnings.iter().cloned());
         let state = StateReader::open(&mut vault, &selected).await?;
+        let facts = state.reader.facts();
+        let member = match arguments.member.member(&node, &facts.members) {
+            Ok(member) => member,
+            Err(missing) => return Ok(incomplete(&missing)),
+        };
+        let known = facts.members.iter().flat_map(|old| &old.client_urls);
+        check_peer_urls(&member.peer_urls, &member.client_urls, known)?;
+        print_origin(&member);
+        selected.notes.extend(member.warnings.iter().cloned());
         let mut place = Place::inspect(&member.data_dir)?;
         place.check_level()?;
         if let Some(wal_dir) = &member.wal_dir {
             place = place.with_log_dir(wal_dir)?;
         }
         let host = Host::inspect(place, now_ms())?;
-        let facts = state.reader.facts();
         let snapshot = PlannedSnapshot {
             vault: vault.store().address(),
             selected: &selected,
@@ -105,8 +112,10 @@ pub(crate) fn run(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
         };
         let plan =
             RestorePlan::make(&snapshot, &request(arguments, member, &selected).await?, &host)?;
-        outln!("{plan}\n");
+        print(arguments, &plan, None);
         if arguments.plan_only {
+            let kubelet = plan.kubelet.as_ref().filter(|_| !source.verbose);
+            kubelet.inspect(|kubelet| outln!("  then start   {kubelet}"));
             errln!("Nothing was changed. Stop etcd, and run this again without --dry-run.");
             print_last_lines(&objections, state.revision());
             return Ok(ExitCode::SUCCESS);
@@ -114,10 +123,36 @@ pub(crate) fn run(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
         let progress = Progress::reading("Restoring", vault.store(), state.reader.fetch_bytes());
         let report = restore(&state, &plan, ReadOptions::default(), host.now_ms).await?;
         drop(progress);
-        outln!("{report}");
+        print(arguments, &plan, Some(&report));
         print_last_lines(&objections, state.revision());
         Ok(ExitCode::SUCCESS)
     })
+}
+
+/// Ends with clap's exit code for an incomplete command line.
+fn incomplete(missing: &anyhow::Error) -> ExitCode {
+    report_failure(missing);
+    ExitCode::from(2)
+}
+
+fn print_origin(member: &Member) {
+    if let Some(manifest) = member.manifest.as_ref().filter(|_| !member.from_manifest.is_empty()) {
+        errln!("Taken from {}: {}", manifest.path.display(), member.from_manifest.join(" "));
+    }
+    member.warnings.iter().for_each(|warning| errln!("{warning}"));
+}
+
+/// Prints the plan, or the result once there is one.
+fn print(arguments: &RestoreArguments, plan: &RestorePlan, result: Option<&RestoreReport>) {
+    if arguments.output == Output::Json {
+        json::set(serde_json::json!({"plan": plan, "result": result}));
+    }
+    match (result, arguments.source.verbose) {
+        (None, true) => outln!("{plan}"),
+        (None, false) => outln!("{plan:#}"),
+        (Some(result), true) => outln!("\n{result}"),
+        (Some(result), false) => outln!("\n{result:#}"),
+    }
 }
 
 async fn request(

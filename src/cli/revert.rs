@@ -115,6 +115,7 @@ pub(crate) fn run(arguments: &RevertArguments) -> anyhow::Result<ExitCode> {
         let outcome = run.finish(&mut vault, &mut report).await;
         if arguments.output == Output::Json {
             run.print_json(&report, outcome.as_ref().err())?;
+            super::json::mark_streamed();
         }
         outcome.map(|()| ExitCode::SUCCESS)
     })
@@ -137,6 +138,7 @@ impl RevertArguments {
         range: &KeyRange,
     ) -> anyhow::Result<Selected> {
         let which = self.which.for_range(range);
+        which.refuse_future(vault.chain()).await?;
         if let Some(now) = connection.revision
             && let Some(newest) = revert::newest_point(vault.chain()).await?
             && newest.revision < now
@@ -235,7 +237,7 @@ impl<'a> Run<'a> {
         let (arguments, client) = (self.arguments, &self.connection.client);
         if self.plan.writes() == 0 {
             if !arguments.which.is_numbered() && !arguments.which.is_by_deletion() {
-                self.say("Printed times are rounded up, so choose one before the change's own.");
+                outln!("Printed times are rounded up, so choose one before the change's own.");
             }
             return self.judge(&self.plan, report);
         }
@@ -244,7 +246,7 @@ impl<'a> Run<'a> {
             if cover.lacking > 0 {
                 errln!("WARNING: {}", self.lacking(&cover));
             }
-            self.say("Nothing was changed (--dry-run).");
+            outln!("Nothing was changed (--dry-run).");
             return Ok(());
         }
         let covered = cover.admit(&self.plan);
@@ -263,7 +265,7 @@ impl<'a> Run<'a> {
         let compared = compared.await;
         drop(progress);
         let changed = text::count(report.written.keys, "key");
-        self.say(format_args!("Changed {changed} of {}.", self.plan.writes()));
+        outln!("Changed {changed} of {}.", self.plan.writes());
         let after = compared.map_err(|error| {
             anyhow!("{error}. The revert may be incomplete; the command above resumes it")
         })?;
@@ -296,9 +298,5 @@ impl<'a> Run<'a> {
             text::count(cover.lacking, "value"),
             printable(&cover.first_lacking)
         )
-    }
-
-    fn say(&self, text: impl std::fmt::Display) {
-        self.arguments.output.say(text);
     }
 }

@@ -64,7 +64,7 @@ pub(crate) fn run(arguments: &SalvageArguments) -> anyhow::Result<ExitCode> {
     if arguments.output == Output::Json {
         let mut report = salvage::as_json(&salvaged.report);
         report["written"] = serde_json::json!(to.map(Path::to_string_lossy));
-        println!("{report:#}");
+        crate::cli::json::set(report);
         errln!("{next}");
     } else {
         outln!("{}\n{next}", salvage::as_text(&salvaged.report));

@@ -2,6 +2,9 @@
 //!
 //! Nothing but a new key is written before the checks have passed, so that a mistyped address
 //! leaves no configuration behind. No file is overwritten, and each step is skipped if it is done.
+//!
+//! `setup` creates no vault for a node that has backed up before, because an attacker may have
+//! deleted that node's vault.
 
 mod sheet;
 mod variables;
@@ -255,6 +258,11 @@ async fn prove(config: &Config, vault: &mut Vault) -> anyhow::Result<()> {
 }
 
 pub(crate) fn run(arguments: &SetupArguments) -> anyhow::Result<ExitCode> {
+    let is_printed = arguments.sheet.as_deref() == Some("-".as_ref());
+    anyhow::ensure!(
+        !is_printed,
+        "the sheet has the key, and is never printed: give --sheet a file"
+    );
     let (_lock, runtime) = (journal::lock()?, runtime()?);
     let mut files = Planned::on(Disk::own());
     let mut config = arguments.config(&mut files)?;

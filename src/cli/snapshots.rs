@@ -34,7 +34,7 @@ pub(crate) fn run(arguments: &SnapshotsArguments) -> anyhow::Result<ExitCode> {
         }
         let found = Found::look(&vault).await;
         match arguments.output {
-            Output::Json => println!("{:#}", as_json(&vault, &found)),
+            Output::Json => crate::cli::json::set(as_json(&vault, &found)),
             Output::Table => {
                 print(&vault, &found);
                 let has_log = !vault.head().log_epochs().is_empty();

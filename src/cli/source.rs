@@ -24,30 +24,40 @@ pub(super) struct SourceArguments {
     /// The vault's fingerprint as printed by `vault init`; the restore stops if it differs
     #[arg(long, value_name = "TEXT")]
     fingerprint: Option<String>,
-    /// Stop if the vault's newest commit is older than this one, which `snapshots` or a restore
+    /// Stop if the vault's newest commit is older than this one, which `snapshots`
     /// printed earlier; this detects a store that was rolled back
     #[arg(long, value_name = "COMMIT[:SHA256]")]
     at_least: Option<AtLeast>,
+    /// Print the whole plan
+    #[arg(short, long)]
+    pub(super) verbose: bool,
 }
 
 impl SourceArguments {
     /// The newest state of a vault.
     pub(super) fn newest(vault: VaultArguments) -> SourceArguments {
         let (file, which) = Default::default();
-        SourceArguments { vault, file, which, fingerprint: None, at_least: None }
+        SourceArguments { vault, file, which, fingerprint: None, at_least: None, verbose: false }
     }
 
     /// Opens the vault, and prints what the operator should know of it.
     pub(super) async fn open(&self) -> anyhow::Result<(VaultPlace, Vault)> {
-        let place = self.vault.resolve()?;
-        let fingerprint = self.fingerprint.clone();
-        let vault = place.open_with(|options| options.fingerprint = fingerprint).await?;
-        explain_fingerprint(&vault, self.fingerprint.as_deref());
+        let mut place = self.vault.resolve()?;
+        place.fingerprint = self.fingerprint.clone().or(place.fingerprint);
+        let vault = place.open().await?;
+        if self.verbose || place.fingerprint.is_some() {
+            explain_fingerprint(&vault, place.fingerprint.as_deref());
+        }
         if let Some(at_least) = &self.at_least {
             at_least.check(vault.chain()).await?;
         }
-        errln!("Cluster {}", vault.cluster_label());
-        errln!("{}", head(&vault, now_ms()));
+        let (cluster, age) =
+            (vault.cluster_label(), text::span(now_ms().saturating_sub(vault.head().time_ms)));
+        match (self.verbose, &place.fingerprint) {
+            (true, _) => errln!("Cluster {cluster}\n{}", head(&vault, now_ms())),
+            (false, Some(_)) => errln!("Cluster {cluster}, last commit {age} ago"),
+            (false, None) => errln!("Cluster {cluster}, last commit {age} ago; no --fingerprint"),
+        }
         Ok((place, vault))
     }
 

@@ -1,4 +1,6 @@
 //! `holdfast status`: whether a recovery would work now.
+//!
+//! After an agent is killed, the loss of its last five minutes of log shows only in the log's age.
 
 mod policy;
 
@@ -100,7 +102,7 @@ pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
                 let shortfalls = findings.shortfalls(now, arguments.max_age).into_iter();
                 report["shortfalls"] =
                     shortfalls.map(|(kind, text)| json!({"kind": kind, "text": text})).collect();
-                println!("{report:#}");
+                crate::cli::json::set(report);
             }
             Output::Table => print!("{}", screen(&vault, &findings, &nodes, &verdict, now)),
         }
@@ -287,7 +289,20 @@ fn screen(
             "NOT ENCRYPTED: anyone who can read the store can read the cluster's secrets",
         );
     }
+    out.field("Next step", next_step(findings, verdict, care.as_ref()));
     terminal::fit(std::io::stdout(), out.text)
+}
+
+fn next_step(findings: &Findings, verdict: &Verdict, care: Option<&Report>) -> &'static str {
+    if verdict.failures().next().is_some() || verdict.recoverable != Outcome::Passed {
+        "correct the problems at the top; see docs/reference/messages.md"
+    } else if care.is_some_and(|care| care.needs().next().is_some()) {
+        "run `holdfast doctor`"
+    } else if findings.proven.is_none() {
+        "run `holdfast drill`"
+    } else {
+        "none"
+    }
 }
 
 /// How `holdfast run` began the present timeline, unless that is the first. The time is known while

@@ -41,16 +41,6 @@ pub(crate) enum Output {
     Json,
 }
 
-impl Output {
-    /// Prints a line for people. Standard output belongs to the JSON document, if there is one.
-    pub(crate) fn say(self, text: impl std::fmt::Display) {
-        match self {
-            Output::Json => errln!("{text}"),
-            Output::Table => outln!("{text}"),
-        }
-    }
-}
-
 pub(crate) fn run(command: StoreCommand) -> anyhow::Result<ExitCode> {
     let StoreCommand::Doctor(arguments) = command;
     let options = StoreOptions { create: true, ..StoreOptions::default() };
@@ -63,7 +53,7 @@ pub(crate) fn run(command: StoreCommand) -> anyhow::Result<ExitCode> {
     let purpose = if arguments.replica { Purpose::Replica } else { Purpose::Vault };
     let report = runtime()?.block_on(doctor::examine_for(purpose, &store, &token, now));
     match arguments.output {
-        Output::Json => println!("{}", serde_json::to_string_pretty(&report)?),
+        Output::Json => crate::cli::json::set(serde_json::to_value(&report)?),
         Output::Table => print(&report, purpose),
     }
     Ok(if report.is_fit() { ExitCode::SUCCESS } else { ExitCode::FAILURE })

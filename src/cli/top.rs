@@ -71,7 +71,7 @@ pub(crate) fn run(arguments: &TopArguments) -> anyhow::Result<ExitCode> {
     }
     usage.truncate(arguments.limit);
     match arguments.output {
-        Output::Json => println!("{}", serde_json::to_string_pretty(&usage)?),
+        Output::Json => crate::cli::json::set(serde_json::to_value(&usage)?),
         Output::Table => print(&usage),
     }
     Ok(ExitCode::SUCCESS)

@@ -8,8 +8,8 @@ then judges three things against a model:
 what each client was told (linearizability), what each watch was told (nothing lost, doubled
 or out of order), and the log, which it reads off the disk: every acknowledged write must be there.
 
-What is run: the scenarios that need no failpoints. They alone are named here;
-docs/reference/conformance.md says what the others need. no_failpoints.py stands before both servers. Each run
+What is run: the scenarios that need no failpoints. Holdfast has none, so `make kills` and
+the crash tests take the place of the other six. no_failpoints.py stands before both servers. Each run
 has a process, a network and a folder of its own, one after the other: the load has a lowest rate.
 
 What must hold: no run on ours fails.

@@ -11,6 +11,9 @@ use fixed ports, and after a failure the suite skips whatever follows in the sam
 What must hold: a test that passes on upstream's binary passes on ours. Some tests have deadlines
 that a busy machine misses, so one that fails on ours is repeated alone before it counts, and one
 that fails on both is repeated on upstream's before it is excused.
+
+With --our-tools, TestCtlV3AuthFromKeyPerm and two TestCtlV3GetRevokedCRL tests fail because of
+intended differences. The TestWatchDelay tests fail on both servers on a busy machine.
 """
 
 import argparse

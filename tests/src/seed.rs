@@ -1,7 +1,7 @@
 //! A store with all the difficult cases for a backup, written through a running etcd.
 //!
 //! The calls and their order are always the same, so that two stores of one version differ only in
-//! ids and times. The cases are those of the matrix in docs/internals/promises.md.
+//! ids and times. The cases are those of the matrix in tests/promises.md.
 
 use crate::contents;
 use crate::etcd::{Etcd, Options, run};

@@ -39,3 +39,4 @@ mod snapshot_files;
 mod tutorial;
 mod units;
 mod verdicts;
+mod worst_hour;

@@ -88,12 +88,10 @@ fn every_page_that_the_product_names_exists() {
 }
 
 #[test]
-fn the_guide_and_the_runbooks_stay_short() {
+fn the_manual_stays_short() {
     let mut pages = Vec::new();
-    for folder in ["docs/guide", "docs/runbooks"] {
-        find(&crate::source::repository().join(folder), &["md"], &mut pages);
-    }
+    find(&crate::source::repository().join("docs"), &["md"], &mut pages);
     let count = |page| fs::read_to_string(page).unwrap().split_whitespace().count();
     let words: usize = pages.iter().map(count).sum();
-    assert!(words <= 20_000, "{words} words: move rare cases to docs/reference");
+    assert!(words <= 56_000, "{words} words: leave out what no reader would act on");
 }

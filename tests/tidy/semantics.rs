@@ -1,4 +1,4 @@
-//! Every promise of docs/internals/promises.md has a test: tests/promises.txt names at least one
+//! Every promise of tests/promises.md has a test: tests/promises.txt names at least one
 //! for each number, and each named test exists.
 
 use crate::source::repository;
@@ -9,7 +9,7 @@ fn read(name: &str) -> String {
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// The numbers in docs/internals/promises.md, in order.
+/// The numbers in tests/promises.md, in order.
 fn promises(text: &str) -> Vec<&str> {
     text.lines().filter_map(|line| line.strip_prefix("- **")?.split("**").next()).collect()
 }
@@ -42,7 +42,7 @@ fn has_test(source: &str, name: &str) -> bool {
 
 #[test]
 fn every_promise_has_a_test_that_exists() {
-    let (semantics, listed) = (read("docs/internals/promises.md"), read("tests/promises.txt"));
+    let (semantics, listed) = (read("tests/promises.md"), read("tests/promises.txt"));
     let (promises, tests) = (promises(&semantics), tests(&listed));
     assert!(promises.len() > 200, "only {} promises were found", promises.len());
     for number in &promises {
@@ -50,7 +50,7 @@ fn every_promise_has_a_test_that_exists() {
         assert!(named > 0, "tests/promises.txt has no test of promise {number}");
     }
     for (number, named) in &tests {
-        assert!(promises.contains(number), "docs/internals/promises.md has no promise {number}");
+        assert!(promises.contains(number), "tests/promises.md has no promise {number}");
         for test in named {
             let (file, name) = test.split_once("::").expect("file::test");
             let source = std::fs::read_to_string(repository().join(file)).unwrap_or_default();

@@ -1,5 +1,8 @@
 //! When certificates expire. Ports are asked by a new handshake, because an open connection
 //! outlasts its certificate.
+//!
+//! If the peers have a CA of their own, etcd logs a rejected connection for each handshake on a
+//! peer port.
 
 use crate::etcd::certificates::Validity;
 use crate::report::care::Kind;

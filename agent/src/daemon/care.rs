@@ -1,5 +1,8 @@
 //! Examines etcd each minute, and its space more often. The result goes out with the status, so it
 //! costs no request to the store while the findings stay the same.
+//!
+//! `reclaim` trusts another node's free disk space for five minutes, so an agent with
+//! `care.reclaim` or `care.onNoSpace` stores its figure every two minutes.
 
 use super::reclaim::{self, ReclaimLink};
 use crate::care::reclaim::Error;

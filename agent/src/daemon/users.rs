@@ -1,5 +1,7 @@
 //! Asks for a snapshot when users or roles have changed. Only a snapshot has them, so without one a
 //! recovery would bring a deleted user back, or switch authentication off.
+//!
+//! After ten snapshots in a row for changed users, the agent asks for one only every six minutes.
 
 use crate::context::Context;
 use crate::etcd::survey::connect;

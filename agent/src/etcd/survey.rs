@@ -11,7 +11,6 @@ use futures::future::join_all;
 use holdfast_api::client::{Client, ClientConfig, ClientError, Member, Pem, Tls};
 use holdfast_api::etcdserverpb::{MemberListRequest, StatusResponse};
 use std::path::PathBuf;
-use zeroize::Zeroizing;
 
 /// The largest message taken from a member, and so the largest piece of a stream. Upstream sends
 /// pieces of 32 KiB.
@@ -77,9 +76,10 @@ pub fn client_config(config: &EtcdConfig) -> Result<ClientConfig, ConnectError> 
         client = client.with_tls(tls);
     }
     if let (Some(user), Some(path)) = (&config.user, &config.password_file) {
-        let text = std::fs::read_to_string(path)
-            .map_err(|source| ConnectError::Password { path: path.clone(), source })?;
-        let text = Zeroizing::new(text);
+        let unreadable = |source| ConnectError::Password { path: path.clone(), source };
+        let bytes = crate::vaults::secret_file::read(path).map_err(unreadable)?;
+        let text =
+            str::from_utf8(&bytes).map_err(|error| unreadable(std::io::Error::other(error)))?;
         client = client.with_credentials(user, text.trim_end_matches(['\r', '\n']));
     }
     Ok(client)

@@ -10,6 +10,8 @@
 //! - Deletions, new keys and shortfalls are no state: each is told once, and not after a restart.
 //! - A hook that hangs delays no round and ends with its timeout.
 //! - No log line contains addresses, headers or keys.
+//!
+//! A stop or reload loses undelivered deletion messages, and a failover may repeat one.
 
 mod command;
 mod formats;

@@ -2,6 +2,9 @@
 //!
 //! No finding is left out silently: if there are many, the first ones are listed and the others
 //! counted.
+//!
+//! The check for lost revisions cannot see a loss of compacted revisions or of only the newest
+//! records, so a compaction ends its alarm without bringing data back.
 
 use super::{MemberSnapshot, RoundError};
 use crate::etcd::hash;

@@ -3,6 +3,8 @@
 //! The members are compared by their revisions before the round, and the snapshot's HashKV with
 //! one other member. Only a difference makes all of them hash. An outvoted member is remembered
 //! until it agrees again or leaves the cluster.
+//!
+//! A wrong value on a member that is never hashed goes unnoticed, but it does not reach a snapshot.
 
 mod replacement;
 

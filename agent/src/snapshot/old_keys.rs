@@ -4,6 +4,8 @@
 //! But each key that it has names the revision that created it. If that revision is in the vault,
 //! the vault must have the key too. If etcd only lacks the vault's newest keys, and a member has
 //! restarted, a person must decide.
+//!
+//! The loss of a key with a lease, or of a value that was overwritten since, may not show at all.
 
 mod comparison;
 mod restart;

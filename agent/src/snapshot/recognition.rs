@@ -1,4 +1,7 @@
 //! Compares a cluster with all that the vault holds, where the newest snapshot does not settle it.
+//!
+//! A cluster that is refused for continuing nothing may be a disk that was rolled back far, or a
+//! restore by etcdutl; both need `--take-over`.
 
 use super::take::{Content, blocking};
 use super::{MemberSnapshot, RoundError};

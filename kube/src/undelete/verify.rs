@@ -1,5 +1,8 @@
 //! Reads everything again. That the API server took an object proves little: controllers may delete
 //! it a moment later, and its pods may never start.
+//!
+//! The last reading comes no sooner than ten seconds after the writes, or `--wait` if that is
+//! shorter. Later changes go unnoticed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

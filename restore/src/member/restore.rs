@@ -307,6 +307,7 @@ pub(crate) fn change_line(change: &Change) -> String {
     format!("{what} {}: {}", change.place, change.what)
 }
 
+/// The whole report. With `{:#}`, it leaves out what has changed in etcd's own buckets.
 impl fmt::Display for RestoreReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Counts { records, trimmed, .. } = self.counts;
@@ -353,7 +354,9 @@ impl fmt::Display for RestoreReport {
                 "  could not compare the source's digest, because members had different data"
             )?;
         }
-        self.changes.iter().try_for_each(|change| writeln!(f, "  {change}"))?;
+        if !f.alternate() {
+            self.changes.iter().try_for_each(|change| writeln!(f, "  {change}"))?;
+        }
         if let Some(aside) = &self.moved_aside {
             let data_dir = self.data_dir.to_string_lossy();
             let undo = ["holdfast", "undo", "--data-dir", &data_dir].map(str::to_owned);
@@ -364,15 +367,22 @@ impl fmt::Display for RestoreReport {
             writeln!(f, "  cleaned up after an earlier, interrupted restore")?;
         }
         match &self.kubelet {
+            Some(kubelet) if f.alternate() => write!(f, "  to start etcd: {kubelet}")?,
             Some(kubelet) => {
                 writeln!(f, "  to start etcd: {kubelet}")?;
-                writeln!(f, "  to start etcd without kubelet: {}", shell_line(&self.command))?;
+                write!(f, "  to start etcd without kubelet: {}", shell_line(&self.command))?;
             }
-            None => writeln!(f, "  to start etcd: {}", shell_line(&self.command))?,
+            None => {
+                writeln!(f, "  without an etcd binary, `holdfast server` takes the same flags")?;
+                write!(f, "  to start etcd: {}", shell_line(&self.command))?;
+            }
         }
-        write!(f, "  (without an etcd binary, use `holdfast server` with the same flags)")?;
         match self.joining.grow_line() {
-            Some(grow) => write!(f, "\n  to add the other members once it runs: {grow}"),
+            Some(grow) => write!(
+                f,
+                "\n  start no other member before it is added: with an empty data directory it may \
+                 create a second, empty cluster\n  to add the other members once it runs: {grow}"
+            ),
             None => Ok(()),
         }
     }

@@ -50,8 +50,8 @@ pub struct Workspace {
 pub enum SwapError {
     /// A server has the database open.
     #[error(
-        "etcd is running on {0} (its database is locked): stop it first. If kubelet runs it, move its \
-         manifest out of /etc/kubernetes/manifests"
+        "etcd is running on {0} (its database is locked): stop it first, as with `systemctl stop \
+         etcd`. If kubelet runs it, move its manifest out of /etc/kubernetes/manifests"
     )]
     Running(PathBuf),
     /// Another restore is running.

@@ -245,7 +245,8 @@ impl<'a> Past<'a> {
         }
         drop(history);
         if window.compares_states {
-            self.add_unseen(&mut traces, wanted, Period { since_ms, until_ms }).await?;
+            self.add_keys_deleted_in_gaps(&mut traces, wanted, Period { since_ms, until_ms })
+                .await?;
         }
         if traces.is_empty() && !self.needs_terminating {
             return Ok(Timeline::new(traces, since_ms, self.end().history, []));
@@ -314,7 +315,7 @@ impl<'a> Past<'a> {
         {
             keys.extend(change.deleted.then(|| change.entry.key.into_boxed_slice()));
         }
-        self.add_unseen(&mut unseen, wanted, Period::ALWAYS).await?;
+        self.add_keys_deleted_in_gaps(&mut unseen, wanted, Period::ALWAYS).await?;
         keys.extend(unseen.into_iter().rev().take(limit - keys.len()).map(|trace| trace.key));
         if keys.len() == limit {
             self.note_damage(&[format!("only the last {limit} deleted names were read")]);

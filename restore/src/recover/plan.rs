@@ -483,15 +483,20 @@ pub(super) fn files_from(node: &Prepared) -> String {
     }
 }
 
-/// Prints the files, a line for each folder.
+/// Prints the files, a line for each folder. With `{:#}`, those that replace none are only counted.
 pub(super) fn print_files(
     f: &mut fmt::Formatter<'_>,
     files: &[PlannedFile],
     removed: &[String],
 ) -> fmt::Result {
     removed.iter().try_for_each(|path| write!(f, "\n  remove  {}", path.escape_debug()))?;
+    let is_listed = |file: &&PlannedFile| file.replaces || !f.alternate();
+    let (listed, counted): (Vec<_>, Vec<_>) = files.iter().partition(is_listed);
+    if !counted.is_empty() {
+        write!(f, "\n  new     {}; -v lists them", text::count(counted.len(), "file"))?;
+    }
     let mut folders = BTreeMap::<_, Vec<_>>::new();
-    for PlannedFile { path, replaces } in files {
+    for PlannedFile { path, replaces } in listed {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         folders.entry((!replaces, path.with_file_name(""))).or_default().push(name);
     }

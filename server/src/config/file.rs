@@ -5,6 +5,9 @@
 //! - A file that upstream accepts has the same meaning here. Upstream converts it to JSON with
 //!   sorted keys, so the last of two equal keys counts, and upper and lower case are the same.
 //! - Whatever has no effect causes a warning.
+//!
+//! Unlike upstream, unknown keys and a second YAML document cause a warning, numbers and booleans
+//! are accepted as text (`1.10` becomes `1.1`), and `!!binary` is not decoded.
 
 use super::flags::{self, Flag, Kind};
 use super::values::{Value, Values};

@@ -11,6 +11,10 @@
 //! Invariants:
 //! - The member publishes itself, which erases the evidence, only after the check has passed.
 //! - The check never ends the process, and silence alone never isolates the member.
+//!
+//! The check runs only until the member serves. It passes if a leader is known and no peer answers
+//! within the election timeout. Less than a quorum of a new cluster is taken for peers that lag if
+//! that cluster has no writes yet, or if a compaction prevents the comparison.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

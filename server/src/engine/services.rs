@@ -1,5 +1,11 @@
 //! The gRPC services of the running member. Each method checks the user, the rights and the
 //! request, then reads or proposes, then completes the response header.
+//!
+//! Unlike upstream, an invalid put over the quota is reported as invalid, not as NOSPACE; a put
+//! with `ignore_value` in a range that its transaction deletes gives `key not found`; leases, their
+//! keys and alarms are listed in ascending order; progress requests are answered after a compaction
+//! has ended one of the stream's watches; a keep-alive stream with an unknown token is refused
+//! before its first message; an unknown alarm action gets an empty response.
 
 mod auth;
 mod cluster;

@@ -4,6 +4,9 @@
 //! - The log line is only built if the request was slow.
 //! - It contains keys, but no values, passwords or tokens ([`text`]).
 //! - Each slow request is counted once, also if its caller went away.
+//!
+//! Unlike upstream, `apply request took too long` omits auth tokens and shows the client's error,
+//! and `request stats` has message sizes instead of counts and request text.
 
 mod text;
 

@@ -116,7 +116,7 @@ impl List<'_> {
             }
         }
         if self.arguments.output == Output::Json {
-            writeln!(out, "{:#}", Value::from(entries))?;
+            crate::cli::json::set(entries.into());
         }
         out.flush()
     }

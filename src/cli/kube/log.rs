@@ -105,6 +105,7 @@ pub(super) async fn run(arguments: &LogArguments) -> anyhow::Result<ExitCode> {
         }
         if arguments.output == Output::Json {
             written(writeln!(stdout(), "{}]", if count > 0 { "\n" } else { "[" }))?;
+            crate::cli::json::mark_streamed();
         }
         super::super::log::print_gaps(&history);
         problems.finish()?;

@@ -163,6 +163,7 @@ pub(super) async fn run(arguments: &RevertArguments) -> anyhow::Result<ExitCode>
     let (name, mut subject) = (title(&place), Subject { source, resource, place });
 
     let (is_chosen, chain) = (!arguments.which.is_default(), subject.source.vault.chain());
+    arguments.which.refuse_future(chain).await?;
     let chosen = if is_chosen { Some(arguments.which.select(chain).await?) } else { None };
     let (state, stored) = match &chosen {
         Some(selected) => subject.at(selected).await?,
@@ -205,7 +206,7 @@ pub(super) async fn run(arguments: &RevertArguments) -> anyhow::Result<ExitCode>
         failed()
     );
     let reason = edit.as_ref().map_or_else(|| text::time(state.time_ms), describe);
-    arguments.output.say(format_args!("From revision {revision} ({reason}).\nInto {destination}."));
+    outln!("From revision {revision} ({reason}).\nInto {destination}.");
     let needs = subject.needs_of(&old, (chosen, revision)).await?;
     let revert = live.plan(old).await.with_context(failed)?;
     let options = Options {
@@ -219,7 +220,7 @@ pub(super) async fn run(arguments: &RevertArguments) -> anyhow::Result<ExitCode>
     let mut result = carry_out(arguments, &name, proposal).await?;
     result["server"] = client.config().server().into();
     if arguments.output == Output::Json {
-        println!("{result:#}");
+        crate::cli::json::set(result.clone());
     }
     Ok(if result["ok"] == true { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -276,12 +277,12 @@ async fn check_needs(
     plan: &Plan<'_>,
 ) -> anyhow::Result<()> {
     for (place, reason) in plan.risks() {
-        arguments.output.say(format_args!("RETAIN {}: {reason}", title(place)));
+        outln!("RETAIN {}: {reason}", title(place));
     }
     if plan.risks().next().is_some() && !arguments.dry_run {
         confirm("Set the policy Retain?", arguments.yes)?;
         let report = plan.retain(&|line| errln!("{}", plain(line))).await;
-        arguments.output.say(&report);
+        outln!("{report}");
         ensure!(report.is_whole(), "cannot revert {name}: a disk is still at risk");
     }
     if let Some(Action::Blocked(reason)) = plan.steps.first().map(|step| &step.action) {
@@ -303,19 +304,20 @@ async fn carry_out(
     let diff = if revert.writes() { revert.diff(arguments.show_secrets) } else { String::new() };
     if !diff.is_empty() {
         let revision = proposal.revision;
-        arguments
-            .output
-            .say(format_args!("--- {name} now\n+++ {name} @{revision}\n{}", diff.trim_end()));
+        outln!("--- {name} now\n+++ {name} @{revision}\n{}", diff.trim_end());
     }
-    warnings.iter().for_each(|warning| arguments.output.say(format_args!("WARNING: {warning}")));
+    warnings.iter().for_each(|warning| outln!("WARNING: {warning}"));
     check_needs(arguments, name, &proposal.plan).await?;
     let mut result = json!({"revision": proposal.revision, "diff": diff, "warnings": warnings,
         "undo": proposal.undo});
     let (status, is_ok) = if !revert.writes() {
-        arguments.output.say(match warnings.is_empty() {
-            true => "It has that content already, so nothing was changed.",
-            false => "Nothing was changed.",
-        });
+        outln!(
+            "{}",
+            match warnings.is_empty() {
+                true => "It has that content already, so nothing was changed.",
+                false => "Nothing was changed.",
+            }
+        );
         ("unchanged", warnings.is_empty())
     } else if arguments.dry_run {
         ("planned", revert.overridden().is_empty())
@@ -324,10 +326,7 @@ async fn carry_out(
         if let Err(reason) = proposal.plan.check_needs_again().await {
             bail!("cannot revert {name}: {}", plain(&reason));
         }
-        proposal
-            .undo
-            .iter()
-            .for_each(|undo| arguments.output.say(format_args!("To take it back: {undo}")));
+        proposal.undo.iter().for_each(|undo| outln!("To take it back: {undo}"));
         let is_whole = revert.overridden().is_empty();
         let applied = revert.write().await.with_context(|| format!("cannot revert {name}"))?;
         errln!("Written. Watching whether it stays.");
@@ -338,14 +337,14 @@ async fn carry_out(
                     errln!("WARNING: its old field managers are not back: {error}");
                 }
                 let except = if is_whole { "" } else { ", except for what the cluster overrides" };
-                arguments.output.say(format_args!("Reverted {name}{except}."));
+                outln!("Reverted {name}{except}.");
                 ("reverted", is_whole)
             }
             Outcome::Lost(reason) => {
-                arguments.output.say(format_args!(
+                outln!(
                     "FAILED: {name} was written, but {reason}.\nCorrect the value at its source, \
                      or stop that controller first."
-                ));
+                );
                 result["reason"] = reason.into();
                 ("changed", false)
             }

@@ -116,6 +116,7 @@ enum LostVolumes {
 
 impl UndeleteArguments {
     async fn when(&self, chain: &Chain) -> anyhow::Result<When> {
+        self.which.refuse_future(chain).await?;
         Ok(match (self.since, self.deletion) {
             (Some(since_ms), _) => {
                 let until_ms = self.until.unwrap_or_else(now_ms);
@@ -224,20 +225,19 @@ async fn undelete(
     }));
     let flags = [arguments.source.flags(), arguments.cluster.flags()].concat();
     let (nearby, by_name) = (choice.nearby(&plan), choice.nearby_by_name(&plan));
-    let say = |text: &str| arguments.output.say(text);
-    say(&format!("From revision {} {}.", choice.state.revision, choice.reason));
+    outln!("From revision {} {}.", choice.state.revision, choice.reason);
     if nearby.is_none() && by_name.is_none() {
-        say(&format!(
+        outln!(
             "The backup shows nothing else that is missing since a deletion within {} minutes.",
             Pause::NEARBY.ms / 60_000
-        ));
+        );
     }
     plan.warnings.extend(nearby.map(|(text, period)| {
         let command = undelete_command(&[period, flags.clone()].concat());
         format!("{text}. To undo all of that time: {command}")
     }));
     plan.warnings.extend(by_name);
-    say(&format!("Into {destination}.\n{plan}"));
+    outln!("Into {destination}.\n{plan}");
 
     let (report, mut is_whole) = carry_out(arguments, &plan, doubt, replaced.is_empty()).await?;
     // A period alone does not ask for what may have gone on purpose, but a type does.
@@ -255,7 +255,7 @@ async fn undelete(
         ("To bring back what may have been deleted on purpose:", &left_out),
     ] {
         if !commands.is_empty() {
-            say(&format!("{purpose}\n  {}", commands.join("\n  ")));
+            outln!("{purpose}\n  {}", commands.join("\n  "));
         }
     }
     if arguments.output == Output::Json {
@@ -265,7 +265,7 @@ async fn undelete(
         if let Some(report) = report {
             result["result"] = report.to_json();
         }
-        println!("{result:#}");
+        crate::cli::json::set(result.clone());
     }
     Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -284,7 +284,6 @@ async fn carry_out(
     doubt: Option<&str>,
     has_chosen_all: bool,
 ) -> anyhow::Result<(Option<Report>, bool)> {
-    let say = |text: &str| arguments.output.say(text);
     let creates = plan.steps.iter().any(|step| step.action.writes());
     let doubt = doubt.filter(|_| !creates);
     let is_replaced = plan.keeps_replacements() || !has_chosen_all;
@@ -299,23 +298,23 @@ async fn carry_out(
             true => plan.retain(&tell).await,
             false => plan.execute(&tell).await,
         };
-        say(&format!("\n{done}"));
+        outln!("\n{done}");
         report = Some(done);
     }
     let changed =
         if report.is_some() { "Nothing else was changed." } else { "Nothing was changed." };
     match doubt {
         _ if plan.lacks_rights => {
-            say(&format!("{changed} Use another kubeconfig, or --keep-going for the rest."));
+            outln!("{changed} Use another kubeconfig, or --keep-going for the rest.");
         }
-        Some(doubt) if !plan.is_blocked() => say(&format!("{doubt} {changed}")),
+        Some(doubt) if !plan.is_blocked() => outln!("{doubt} {changed}"),
         _ if has_work => {}
-        _ if is_whole => say("Nothing is missing, so nothing was changed."),
-        _ if plan.is_blocked() => say(changed),
+        _ if is_whole => outln!("Nothing is missing, so nothing was changed."),
+        _ if plan.is_blocked() => outln!("{changed}"),
         _ if is_replaced => {
-            say(&format!("Not everything is the object that was deleted. {changed}"));
+            outln!("Not everything is the object that was deleted. {changed}");
         }
-        _ => say("Nothing is missing, but not all of it is ready. `kubectl describe` says why."),
+        _ => outln!("Nothing is missing, but not all of it is ready. `kubectl describe` says why."),
     }
     let is_whole = is_whole && report.as_ref().is_none_or(Report::is_whole);
     Ok((report, is_whole))

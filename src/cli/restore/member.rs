@@ -1,17 +1,18 @@
 //! The member that a restore creates, from the flags. What no flag gives comes from the manifest of
-//! this machine's etcd.
+//! this machine's etcd, or else from the members that the snapshot records.
 
 use anyhow::bail;
 use clap::Args;
 use holdfast_restore::node::{EtcdManifest, Node};
 use holdfast_restore::note::Note;
 use holdfast_restore::start::{Certificate, TlsFiles};
+use holdfast_vault::proto::Member as Recorded;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 /// Heading of the member's options in the help.
-const MEMBER: &str = "Member (default on a kubeadm node: as in its etcd.yaml)";
+const MEMBER: &str = "Member (default: as in kubeadm's etcd.yaml, or in the snapshot)";
 /// Heading of the options for certificates.
 const TLS: &str = "Certificates in the printed command (default: kubeadm's)";
 
@@ -107,11 +108,26 @@ impl TlsArguments {
 }
 
 impl MemberArguments {
-    /// Combines the options with the manifest found on `node`.
+    /// The data directory, which must be known before the vault is opened.
+    pub(crate) fn data_dir(&self, node: &Node) -> anyhow::Result<PathBuf> {
+        self.data_dir.clone().map_or_else(|| Ok(self.member(node, &[])?.data_dir), Ok)
+    }
+
+    /// The recorded member that is meant: the one with this name or peer URL, or else the only one.
+    fn find<'a>(&self, recorded: &'a [Recorded]) -> Option<&'a Recorded> {
+        let found = match (&self.name, recorded) {
+            (Some(name), _) => recorded.iter().find(|member| member.name == *name),
+            (None, [only]) => Some(only),
+            (None, _) => recorded.iter().find(|member| member.peer_urls == self.peer_urls),
+        };
+        found.filter(|member| !member.name.is_empty())
+    }
+
+    /// Combines the options with the manifest found on `node`, and with the `recorded` members.
     ///
     /// # Errors
-    /// A required value is neither given nor in the manifest.
-    pub(crate) fn member(&self, node: &Node) -> anyhow::Result<Member> {
+    /// A required value is not given, and neither of them has it.
+    pub(crate) fn member(&self, node: &Node, recorded: &[Recorded]) -> anyhow::Result<Member> {
         let named = self.manifest.as_deref().map(EtcdManifest::read).transpose()?;
         let found = named.or_else(|| node.manifest.clone());
         // A restore into another directory does not replace this machine's member.
@@ -137,10 +153,19 @@ impl MemberArguments {
             source.and_then(|it| it.data_dir()).as_deref().map(path),
         );
         let manifest_name = source.and_then(|source| Some(source.name()?.to_owned()));
-        let name = text("--name", self.name.clone(), manifest_name);
+        let old = self.find(recorded).filter(|_| source.is_none());
+        let name = self.name.clone().or_else(|| Some(old?.name.clone()));
+        let name = text("--name", name, manifest_name);
         let manifest_urls = source.and_then(|source| list(source.peer_urls()));
-        let peer_urls = text("--peer-url", list(self.peer_urls.clone()), manifest_urls);
+        let old = old.filter(|_| self.peer_urls.is_empty());
+        let peer_urls = list(old.map_or(&self.peer_urls, |old| &old.peer_urls).clone());
+        let peer_urls = text("--peer-url", peer_urls, manifest_urls);
         if !missing.is_empty() {
+            if recorded.len() > 1 && self.name.is_none() {
+                let names = Vec::from_iter(recorded.iter().map(|member| member.name.as_str()));
+                let names = names.join(", ").escape_debug().to_string();
+                bail!("--name missing: the snapshot has several members. Choose one of {names}");
+            }
             bail!("{}", explain_missing(&missing, found.as_ref(), node));
         }
         let data_dir = self.data_dir.clone().or_else(|| source.and_then(|it| it.data_dir()));
@@ -150,7 +175,10 @@ impl MemberArguments {
             Some(wal_dir)
         });
         let client_urls = match &self.client_urls[..] {
-            [] => source.map(|it| it.client_urls()).unwrap_or_default(),
+            [] => match old {
+                Some(old) => old.client_urls.clone(),
+                None => source.map(|manifest| manifest.client_urls()).unwrap_or_default(),
+            },
             urls => urls.to_vec(),
         };
         let manifest_tls = source.map(|it| it.tls()).unwrap_or_default();
@@ -246,14 +274,14 @@ mod tests {
     #[test]
     fn member_comes_from_the_kubeadm_manifest() {
         let (_root, node) = node(MANIFEST);
-        let member = MemberArguments::default().member(&node).unwrap();
+        let member = MemberArguments::default().member(&node, &[]).unwrap();
         assert_eq!((&*member.name, &*member.data_dir), ("cp1", Path::new("/var/lib/etcd")));
         assert_eq!(member.wal_dir.as_deref(), Some(Path::new("/fast/wal")));
         assert_eq!(member.peer_urls, ["https://10.0.0.1:2380"]);
         assert_eq!(member.client_urls, ["https://10.0.0.1:2379"]);
         assert_eq!(member.from_manifest.len(), 4);
         let renamed = MemberArguments { name: Some("new".to_owned()), ..Default::default() };
-        let member = renamed.member(&node).unwrap();
+        let member = renamed.member(&node, &[]).unwrap();
         assert_eq!((&*member.name, member.from_manifest.len()), ("new", 3));
     }
 
@@ -262,7 +290,7 @@ mod tests {
         let (_root, node) = node(MANIFEST);
         let data_dir = Some(PathBuf::from("/srv/copy"));
         let elsewhere = MemberArguments { data_dir: data_dir.clone(), ..Default::default() };
-        let error = elsewhere.member(&node).unwrap_err().to_string();
+        let error = elsewhere.member(&node, &[]).unwrap_err().to_string();
         assert!(error.contains("--name, --peer-url missing"), "{error}");
         assert!(error.contains("is for the data directory /var/lib/etcd"), "{error}");
         let whole = MemberArguments {
@@ -271,13 +299,33 @@ mod tests {
             peer_urls: vec!["http://127.0.0.1:1".to_owned()],
             ..Default::default()
         };
-        let member = whole.member(&node).unwrap();
+        let member = whole.member(&node, &[]).unwrap();
         assert_eq!((member.wal_dir, member.manifest, member.from_manifest.len()), (None, None, 0));
     }
 
     #[test]
+    fn member_comes_from_the_snapshot_where_that_is_unambiguous() {
+        let old = |name: &str| Recorded {
+            name: name.to_owned(),
+            peer_urls: vec![format!("http://{name}:2380")],
+            ..Recorded::default()
+        };
+        let chosen = |name: Option<&str>, recorded: &[Recorded]| {
+            let (data_dir, name) = (Some("data".into()), name.map(str::to_owned));
+            let arguments = MemberArguments { data_dir, name, ..Default::default() };
+            let member = arguments.member(&Node::default(), recorded).ok()?;
+            Some(format!("{}={}", member.name, member.peer_urls.concat()))
+        };
+        assert_eq!(chosen(None, &[old("a")]).unwrap(), "a=http://a:2380");
+        assert_eq!(chosen(Some("b"), &[old("a"), old("b")]).unwrap(), "b=http://b:2380");
+        assert_eq!(chosen(None, &[old("a"), old("b")]), None);
+        assert_eq!(chosen(Some("staging"), &[old("a")]), None);
+    }
+
+    #[test]
     fn error_without_manifest_shows_example_flags() {
-        let error = MemberArguments::default().member(&Node::default()).unwrap_err().to_string();
+        let error =
+            MemberArguments::default().member(&Node::default(), &[]).unwrap_err().to_string();
         assert!(error.starts_with("--data-dir, --name, --peer-url missing"), "{error}");
         assert!(error.contains("--peer-url https://10.0.0.1:2380"), "{error}");
     }

@@ -13,33 +13,33 @@ impl Run<'_> {
         let is_earlier = self.selected.is_from_earlier_history(vault.chain());
         let history = is_earlier.then_some(self.selected.number);
         let resume = self.command(self.revision, history, self.arguments.extent());
-        self.say(format_args!("\nTo resume after an interruption:\n  {resume}"));
+        outln!("\nTo resume after an interruption:\n  {resume}");
         report.resume = Some(resume);
         if self.arguments.etcd.has_typed_password() {
-            self.say("Give etcd's password again, with --password-file or ETCDCTL_PASSWORD.");
+            outln!("Give etcd's password again, with --password-file or ETCDCTL_PASSWORD.");
         }
         if !self.connection.is_backed_up() && !cover.is_exact {
-            return self.say("No command undoes this, because the vault lacks this state of etcd.");
+            return outln!("No command undoes this, because the vault lacks this state of etcd.");
         }
         let revision = if cover.is_exact { cover.revision } else { self.plan.etcd_revision };
         let extent =
             if self.plan.count(Action::Create) > 0 { Extent::All } else { Extent::Changed };
         let undo = self.command(revision, None, extent);
-        self.say(format_args!("To undo, once the log or `holdfast backup` has stored the result:"));
-        self.say(format_args!("  {undo}"));
+        outln!("To undo, once the log or `holdfast backup` has stored the result:");
+        outln!("  {undo}");
         report.undo = Some(undo);
         if !cover.is_exact {
-            self.say(format_args!(
+            outln!(
                 "The vault lacks revision {revision}, so the undo needs `holdfast backup` before \
                  etcd's next compaction."
-            ));
+            );
             if self.plan.writes() > self.plan.count(Action::Create) {
-                self.say(format_args!("Revision {} has the replaced values.", cover.revision));
+                outln!("Revision {} has the replaced values.", cover.revision);
             }
         }
         if self.plan.newly_leased > 0 {
             let keys = text::count(self.plan.newly_leased, "key");
-            self.say(format_args!("The undo skips {keys} that this revert gives a lease."));
+            outln!("The undo skips {keys} that this revert gives a lease.");
         }
     }
 

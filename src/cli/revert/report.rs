@@ -42,13 +42,13 @@ pub(super) struct Report {
 impl Run<'_> {
     pub(super) fn print_plan(&self) -> anyhow::Result<()> {
         let Plan { range, etcd_revision, .. } = &self.plan;
-        self.say(format_args!(
+        outln!(
             "Plan for {}{} in {}, from revision {etcd_revision} back to {}:",
             if range.is_prefix { "the prefix " } else { "" },
             if range.key.is_empty() { "\"\"".into() } else { printable(&range.key) },
             self.connection.endpoints,
             self.revision
-        ));
+        );
         let limit = if self.arguments.dry_run { u64::MAX } else { MAX_LISTED };
         if self.arguments.output == Output::Table || !self.arguments.dry_run {
             self.list(&self.plan, limit, |action| action != Action::Unchanged)?;
@@ -56,7 +56,7 @@ impl Run<'_> {
         let counts = ACTIONS.iter().map(|(action, _, words, _)| (self.plan.count(*action), words));
         let counts = counts.filter(|(count, _)| *count > 0);
         let parts = Vec::from_iter(counts.map(|(count, words)| format!("{count} {words}")));
-        self.say(if parts.is_empty() { "No keys.".to_owned() } else { parts.join(", ") + "." });
+        outln!("{}", if parts.is_empty() { "No keys.".to_owned() } else { parts.join(", ") + "." });
         Ok(())
     }
 
@@ -110,7 +110,7 @@ impl Run<'_> {
             for ((count, what), joint) in exceptions.zip([", except for", " and", " and"]) {
                 text = format!("{text}{joint} {} {what}", text::count(*count, "key"));
             }
-            self.say(text + ".");
+            outln!("{text}.");
             return Ok(());
         }
         if differing == 0 && existing > 0 {
@@ -123,7 +123,7 @@ impl Run<'_> {
             );
         }
         if self.plan.writes() > 0 {
-            self.say("Not reverted:");
+            outln!("Not reverted:");
             self.list(after, MAX_LISTED, |action| action.writes() || action == Action::Blocked)?;
         }
         let too_large = report.written.too_large;

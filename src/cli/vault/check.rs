@@ -4,6 +4,7 @@ use crate::cli::access::{VaultArguments, VaultPlace};
 use crate::cli::drill::default_directory;
 use crate::cli::intervals;
 use crate::cli::progress::Progress;
+use crate::cli::store::Output;
 use anyhow::Context;
 use clap::Args;
 use holdfast_agent::daemon::socket::notify_of_findings;
@@ -17,6 +18,7 @@ use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::snapshot::ReadOptions;
 use holdfast_vault::vault::Vault;
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -37,6 +39,9 @@ pub(crate) struct CheckArguments {
     /// writable, else the agent's drill.directory]; holds one at a time, unencrypted
     #[arg(long, value_name = "DIR")]
     directory: Option<PathBuf>,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    output: Output,
 }
 
 pub(crate) async fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode> {
@@ -92,16 +97,39 @@ pub(crate) async fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode
         );
     }
     let mut sound = report.findings.is_empty() && !is_hiding;
+    let mut broken = Vec::new();
     for number in report.sound.iter().filter(|_| arguments.level == 3) {
         let folder =
             arguments.directory.clone().unwrap_or_else(|| default_directory(place.config.as_ref()));
         let is_sound = check_structure(&mut vault, *number, &folder).await?;
         sound &= is_sound;
+        broken.extend((!is_sound).then_some(*number));
         if is_recorded && (!is_sound || known.broken.contains(number)) {
             record(&vault, &[], vec![rebuilt(&vault, *number, is_sound)]).await;
         }
     }
+    if arguments.output == Output::Json {
+        crate::cli::json::set(as_json(&report, arguments.level, &broken));
+    }
     Ok(if sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// `broken`: the snapshots whose objects are sound, but give no sound database.
+fn as_json(report: &CheckReport, level: u8, broken: &[u64]) -> serde_json::Value {
+    let objects = report.findings.iter().map(|finding| {
+        json!({"object": finding.object, "detail": finding.detail, "snapshots": finding.snapshots})
+    });
+    let databases = broken.iter().map(|number| {
+        json!({"object": null, "detail": "it gives no sound database", "snapshots": [number]})
+    });
+    let sound = report.sound.iter().filter(|number| !broken.contains(number));
+    json!({
+        "level": level,
+        "objects": report.objects,
+        "read_bytes": report.read_bytes,
+        "sound_snapshots": Vec::from_iter(sound),
+        "damaged": Vec::from_iter(objects.chain(databases)),
+    })
 }
 
 fn rebuilt(vault: &Vault, number: u64, is_sound: bool) -> Observation {

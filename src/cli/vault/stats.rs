@@ -28,7 +28,7 @@ pub(super) async fn stats(arguments: &StatsArguments) -> anyhow::Result<ExitCode
         let kinds = stats.kinds.iter().map(|(kind, amount)| (kind.id().into(), as_json(amount)));
         let kinds = Value::Object(kinds.collect());
         let all = json!({"kinds": kinds, "total": as_json(&stats.total()), "packs_log": packs_log});
-        println!("{all:#}");
+        crate::cli::json::set(all);
         return Ok(ExitCode::SUCCESS);
     }
     let header = &["kind", "objects", "size", "added in the last day"];

@@ -85,7 +85,7 @@ async fn a_log_of_twice_the_quota_is_restored_and_exported_within_it() {
     drop(agent);
     let (state, in_use) = (State::of(&etcd).await, etcd.status().await.db_size_in_use as f64);
 
-    let plan = on_vault(&site, &plan(&site, "")).await.out;
+    let plan = on_vault(&site, &plan(&site, "-v")).await.out;
     let data_dir = site.restore("newest", "3.6", &["--bump", "none"]).await;
     let planned = size(plan.split_once("  database     about ").unwrap().1);
     let restored = assert_fits(&data_dir, &state).await;
@@ -117,10 +117,10 @@ async fn the_plan_warns_when_the_log_brings_the_database_near_the_quota() {
         }
         agent.stored(revision).await;
     }
-    let full = on_vault(&site, &plan(&site, "")).await.out;
+    let full = on_vault(&site, &plan(&site, "-v")).await.out;
     assert!(full.contains("WARNING: the database has 3."), "{full}");
     assert!(full.contains("the source's quota is 4.0 MiB"), "{full}");
-    assert!(full.contains(&format!("--quota-backend-bytes {QUOTA_BYTES}")), "{full}");
-    let half = on_vault(&site, &plan(&site, "--revision 82")).await.out;
+    assert!(full.contains(&format!("--quota-backend-bytes {}", 2 * QUOTA_BYTES)), "{full}");
+    let half = on_vault(&site, &plan(&site, "-v --revision 82")).await.out;
     assert!(half.contains("database     about") && !half.contains("WARNING"), "{half}");
 }

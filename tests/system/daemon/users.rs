@@ -31,7 +31,7 @@ async fn the_last_user_of_etcd_3_4_is_missed_also_if_it_went_while_the_agent_was
 
 async fn wait_for_user(site: &Site, has_user: bool) {
     eventually(async || {
-        let plan = configured(site, &plan(site, "")).await.out;
+        let plan = configured(site, &plan(site, "-v")).await.out;
         (plan.contains("1 user") == has_user).then_some(()).ok_or(plan)
     })
     .await;

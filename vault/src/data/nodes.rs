@@ -4,6 +4,9 @@
 //! file states (`record.rs`), and everything that deletes data uses the union (`policy.rs`).
 //! `replicas.rs` finds the replicas that no node keeps current, and `disagreement.rs` the settings
 //! in which the nodes differ. Only `record.rs` does I/O.
+//!
+//! A container without a lasting state directory is a new node at each start, so a smaller policy
+//! takes effect there only after 14 days.
 
 mod disagreement;
 mod policy;

@@ -11,6 +11,9 @@
 //!
 //! A relief chain is never taken for the cluster's own chain. Without a recovery key no relief
 //! chain is begun.
+//!
+//! To remove a superseded chain by hand, delete `c/<relief>/` before `relief/<cluster>/<relief>*`;
+//! in the opposite order the remains count as another cluster.
 
 #[doc(hidden)]
 pub mod superseded;

@@ -2,6 +2,8 @@
 //!
 //! A problem's text may quote etcd, so each format gets it in a form that mentions nobody and is no
 //! markup, and cut to the receiver's limit.
+//!
+//! Resolutions for Alertmanager are backdated five minutes to allow for clock skew.
 
 use super::message::{Notice, Topic, URGENT};
 use crate::config::Format;

@@ -1,4 +1,7 @@
 //! The opened key: its value or a diff, and its history.
+//!
+//! A key's history lacks what a gap in the log or a restore has changed. Its times are those at
+//! which the agent received the changes, so they are late after an outage.
 
 use askama::Template;
 use holdfast_kube::layout::{CLAIMS, VOLUMES};

@@ -41,7 +41,12 @@ impl Joining {
             .filter(|other| other.peer_urls.iter().all(|url| !member.peer_urls.contains(url)))
             .collect();
         others.sort_by(|one, other| one.name.cmp(&other.name));
-        if others.is_empty() {
+        // Under a new name and address it is a copy, which must not draw in production's members.
+        let is_same = |old: &Member| {
+            old.name == member.name
+                || old.peer_urls.iter().any(|url| member.peer_urls.contains(url))
+        };
+        if others.is_empty() || !before.iter().any(is_same) {
             let clusters = vec![("another machine".to_owned(), format!("{cluster},NAME=PEER_URL"))];
             return Joining { grow: None, clusters };
         }

@@ -48,8 +48,11 @@ pub(super) fn rewritten(bump: &BumpDecision) -> Vec<String> {
         "storage and cluster version: the lower one of source and target".to_owned(),
     ];
     if bump.to.is_some() {
-        rewritten
-            .push("compaction revision: reads at older revisions return `compacted`".to_owned());
+        rewritten.push(
+            "compaction revision: the first start compacts the whole history and takes longer, \
+             reads at older revisions return `compacted`, and HashKV will differ from the source's"
+                .to_owned(),
+        );
     }
     rewritten
 }
@@ -95,13 +98,6 @@ pub(super) fn warnings(
                 .to_owned(),
         ),
         Some(_) => {}
-    }
-    if bump.to.is_some() {
-        notes.push(
-            "because of the raised revision, the first start compacts the whole history and takes \
-             longer, and HashKV will differ from the source's"
-                .to_owned(),
-        );
     }
     let has_tls = |urls: &[String]| urls.iter().any(|url| url.starts_with("https://"));
     let own =
@@ -170,6 +166,39 @@ pub(super) fn startup_problems(
     notes
 }
 
+impl RestorePlan {
+    fn print_data_dir(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "  data dir     {}", self.place.data_dir.display())?;
+        match &self.moved_aside {
+            Some(aside) => {
+                write!(
+                    f,
+                    "\n               the existing one will be renamed to {}",
+                    aside.display()
+                )?;
+            }
+            None => write!(f, "\n               there is no member now")?,
+        }
+        if let Some(log) = &self.place.log_dir {
+            write!(f, "\n  log (WAL)    {}; an existing one will be renamed too", log.display())?;
+        }
+        Ok(())
+    }
+
+    /// What is chosen, what is lost, and where the old data goes.
+    fn print_briefly(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "  revision     {}", self.revision)?;
+        writeln!(f, "  lost         all writes after that")?;
+        self.bump.to.iter().try_for_each(|to| writeln!(f, "  raised to    {to}"))?;
+        let (member, target) = (&self.member, self.target);
+        let (name, urls) = (&member.name, member.peer_urls.join(", "));
+        writeln!(f, "  member       {name} at {urls}, for etcd {}.{}", target.major, target.minor)?;
+        self.print_data_dir(f)?;
+        self.notes.iter().try_for_each(|note| write!(f, "\n  note         {note}"))
+    }
+}
+
+/// The whole plan, or with `{:#}` the part that fits on a screen.
 impl fmt::Display for RestorePlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Restore of snapshot {} from {}", self.snapshot, self.vault)?;
@@ -177,6 +206,9 @@ impl fmt::Display for RestorePlan {
         match (text::time(self.taken_ms), self.source_version.as_str()) {
             (time, "") => writeln!(f, "  taken        {time}")?,
             (time, version) => writeln!(f, "  taken        {time} from etcd {version}")?,
+        }
+        if f.alternate() {
+            return self.print_briefly(f);
         }
         let trimmed = if self.trim_to.is_some() { ", newer records are dropped" } else { "" };
         writeln!(f, "  revision     {}{trimmed}", self.revision)?;
@@ -188,20 +220,8 @@ impl fmt::Display for RestorePlan {
         let PlannedMember { name, id, peer_urls, cluster_id, token, .. } = &self.member;
         writeln!(f, "  member       {name} ({id}) at {}", peer_urls.join(", "))?;
         writeln!(f, "  cluster      {cluster_id}, token {token}")?;
-        writeln!(f, "  data dir     {}", self.place.data_dir.display())?;
-        match &self.moved_aside {
-            Some(aside) => {
-                writeln!(
-                    f,
-                    "               the existing one will be renamed to {}",
-                    aside.display()
-                )?;
-            }
-            None => writeln!(f, "               there is no member now")?,
-        }
-        if let Some(log) = &self.place.log_dir {
-            writeln!(f, "  log (WAL)    {}; an existing one will be renamed too", log.display())?;
-        }
+        self.print_data_dir(f)?;
+        writeln!(f)?;
         writeln!(
             f,
             "  database     about {}; {} is {}",

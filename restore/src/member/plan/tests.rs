@@ -131,6 +131,9 @@ fn plan_shows_how_other_members_join() {
     ] {
         assert!(text.contains(&piece), "{piece} is not in\n{text}");
     }
+    let (name, peer_urls) = ("staging".to_owned(), vec!["https://10.9.0.1:2380".to_owned()]);
+    let copy = make(&RestoreRequest { name, peer_urls, ..request() }, &three, None).unwrap();
+    assert_eq!(copy.joining.grow, None);
     let alone = make(&request(), &facts(), None).unwrap().to_string();
     assert!(alone.contains("--initial-cluster-state=existing"), "{alone}");
 }

@@ -1,5 +1,8 @@
 //! The nodes' files in a vault, and the answer to whether they are enough for a recovery. The
 //! recovery's planner works that answer out, in `recover::rehearsal`.
+//!
+//! The answer cannot know of an API server that has neither an agent nor a member, nor of changes
+//! on a node whose agent is stopped; for etcd under systemd it assumes the old IP addresses.
 
 use holdfast_policies::health::{Check, Observation, Subject};
 use holdfast_vault::chain::{Chain, ChainError};

@@ -1,5 +1,7 @@
-//! Finds the keys that went while no write was recorded: in a gap of the log, or with a restore of
-//! the cluster. The states on both sides of such a break are compared.
+//! Finds the keys that disappeared without a recorded deletion.
+//!
+//! That happens in a *break*: a gap in the revision log, or a restore of the cluster. The states
+//! before and after each break are compared.
 
 use holdfast_kube::deletions::{Break, Breaks, GoneIn, Mark, Period, Trace};
 use holdfast_vault::restorable::{Restorable, Span};
@@ -9,9 +11,12 @@ use crate::read::browse::diff::{Change, diff};
 use crate::read::point::PointError;
 use crate::support::text;
 
-/// The most breaks whose whole states are compared, and the most for a few named keys.
-const MAX_COMPARED: [usize; 2] = [48, 400];
+/// The most breaks at which all keys are compared.
+const MAX_BREAKS: usize = 48;
+/// The most breaks at which a few named keys are compared.
+const MAX_BREAKS_FOR_FEW_KEYS: usize = 400;
 
+/// The breaks between consecutive spans, and the point at which the first span begins.
 pub(super) fn find(spans: &[Span]) -> Breaks {
     let earliest = |history, since_ms: i64, span: &Span| Mark {
         served: Period { since_ms, until_ms: since_ms.max(span.base.time_ms) },
@@ -34,7 +39,7 @@ pub(super) fn find(spans: &[Span]) -> Breaks {
 }
 
 impl Past<'_> {
-    /// A warning if the backup knows no deletions from a time on until its beginning.
+    /// A warning if `since_ms` is before the oldest revision that the backup has.
     pub(crate) fn beginning(&self, since_ms: i64) -> Option<String> {
         let Mark { revision, served, .. } = self.breaks.first;
         (revision > 2 && since_ms < served.until_ms).then(|| {
@@ -44,14 +49,15 @@ impl Past<'_> {
 
     /// Warnings about the writes of a period that the backup lacks.
     pub fn gaps(&self, period: Period) -> Vec<String> {
-        let gaps = self.gap_warning(|one| one.lacks_writes && period.overlaps(one.from.served));
+        let gaps = self.gap_warning(|gap| gap.lacks_writes && period.overlaps(gap.from.served));
         gaps.into_iter()
             .chain(self.beginning(period.since_ms))
             .chain(self.broken_warning(period))
             .collect()
     }
 
-    /// A warning if a part of a period follows a broken snapshot that no log leads past.
+    /// A warning if a period overlaps the time after a broken snapshot, and the log of an earlier
+    /// snapshot does not cover that time.
     fn broken_warning(&self, period: Period) -> Option<String> {
         let Restorable { spans, broken, .. } = &self.points.restorable;
         let (number, reason) = broken.iter().find(|(number, _)| {
@@ -69,14 +75,15 @@ impl Past<'_> {
         ))
     }
 
-    /// The same for all time since a deletion began, or else for all time.
+    /// Warns of gaps in the log after `deletion`, or of all gaps if it is `None`.
     pub(crate) fn gaps_after(&self, deletion: Option<&Trace>) -> Vec<String> {
         let Some(Trace { began, .. }) = deletion else { return self.gaps(Period::ALWAYS) };
-        Vec::from_iter(self.gap_warning(|one| one.lacks_writes && one.from >= *began))
+        Vec::from_iter(self.gap_warning(|gap| gap.lacks_writes && gap.from >= *began))
     }
 
+    /// One warning for all the chosen breaks; `None` if none is chosen.
     pub(crate) fn gap_warning(&self, is_chosen: impl Fn(&Break) -> bool) -> Option<String> {
-        let gaps = self.breaks.all.iter().filter(|one| is_chosen(one));
+        let gaps = self.breaks.all.iter().filter(|gap| is_chosen(gap));
         let (count, last) = (text::count(gaps.clone().count(), "period"), gaps.last()?);
         let is_gap = last.cause() == GoneIn::Gap;
         let revision = if is_gap { last.resumes.revision - 1 } else { last.from.revision };
@@ -85,30 +92,30 @@ impl Past<'_> {
         ))
     }
 
-    /// Adds the keys that have gone in the breaks of a period.
-    pub(super) async fn add_unseen(
+    /// Adds a trace for each wanted key that has disappeared in a break within the period.
+    pub(super) async fn add_keys_deleted_in_gaps(
         &self,
         traces: &mut Vec<Trace>,
         wanted: &Wanted,
         period: Period,
     ) -> Result<(), PointError> {
-        let limit = MAX_COMPARED[usize::from(wanted.few().is_some())];
+        let limit = if wanted.few().is_some() { MAX_BREAKS_FOR_FEW_KEYS } else { MAX_BREAKS };
         let mut inside = self.breaks.all.clone();
-        inside.retain(|one| period.overlaps(one.from.served));
+        inside.retain(|gap| period.overlaps(gap.from.served));
         if inside.drain(..inside.len().saturating_sub(limit)).len() > 0 {
             self.note_damage(&[format!("only the last {limit} gaps in the log were looked into")]);
         }
-        for one in inside {
-            traces.extend(self.or_damage(self.gone_in(one, wanted).await));
+        for gap in inside {
+            traces.extend(self.or_damage(self.keys_deleted_in(gap, wanted).await));
             check_count(traces.len())?;
         }
         Ok(())
     }
 
     /// The wanted keys that exist before a break, and are gone or replaced after it.
-    async fn gone_in(&self, one: Break, wanted: &Wanted) -> Result<Vec<Trace>, PointError> {
-        let before = self.state_before(one.from).await?;
-        let after = self.state_before(Mark { revision: one.snapshot + 1, ..one.resumes }).await?;
+    async fn keys_deleted_in(&self, gap: Break, wanted: &Wanted) -> Result<Vec<Trace>, PointError> {
+        let before = self.state_before(gap.from).await?;
+        let after = self.state_before(Mark { revision: gap.snapshot + 1, ..gap.resumes }).await?;
         let (mut earlier, mut later, mut stays) = (wanted.clone(), wanted.clone(), Vec::new());
         if wanted.few().is_none() {
             let mut changes = diff(&mut self.chain.clone(), (&before, &after), b"").await?;
@@ -122,12 +129,12 @@ impl Past<'_> {
         }
         let old = self.versions(&before, &earlier, None).await?;
         let new = self.versions(&after, &later, None).await?;
-        let is_gap = one.cause() == GoneIn::Gap;
+        let is_gap = gap.cause() == GoneIn::Gap;
         let gone = old.into_iter().filter(|(key, version)| {
             new.get(key).is_none_or(|later| !later.is_of_same_object(version, is_gap))
         });
         let trace =
-            |(key, last): (Box<_>, _)| one.trace(&key, self.values.place(&key), last, &stays);
+            |(key, last): (Box<_>, _)| gap.trace(&key, self.values.place(&key), last, &stays);
         Ok(gone.map(trace).collect())
     }
 }

@@ -1,5 +1,8 @@
 //! Works out the files that this node must have, in memory: it chooses a stored node, and gives its
 //! files this machine's address and name, and the keys that the data needs.
+//!
+//! The operator must handle two aescbc secrets under one name, and `identity` with a custom
+//! `--etcd-prefix`.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

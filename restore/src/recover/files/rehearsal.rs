@@ -204,12 +204,12 @@ fn expiring(node: &NodeFiles, layout: &Layout, now_ms: i64) -> Vec<Expiry> {
             path: path.clone(),
         })
     };
-    let is_agents =
+    let is_agent_file =
         |path: &str| files.text(&node.agent_config).is_some_and(|text| text.contains(path));
     files
         .0
         .keys()
-        .filter(|path| needs.get(*path) != Some(&Need::Nearby) || is_agents(path))
+        .filter(|path| needs.get(*path) != Some(&Need::Nearby) || is_agent_file(path))
         .filter_map(expiry)
         .collect()
 }

@@ -22,7 +22,7 @@ use crate::node::control_plane::rancher::Server;
 use crate::node::control_plane::unit::{Unit, is_enabled, is_packaged};
 use crate::recover::RecoverError;
 
-/// The certificate of a CA that both have, with different keys.
+/// The path of a CA's certificate that has one key in the `stored` files and another in `other`.
 pub(crate) fn other_ca(stored: &NodeFiles, other: &dyn Files) -> Option<String> {
     let files = FileSet::of(stored);
     Layout::of(stored).ca_files(&files).into_iter().find(|path| {
@@ -33,6 +33,7 @@ pub(crate) fn other_ca(stored: &NodeFiles, other: &dyn Files) -> Option<String> 
     })
 }
 
+/// Fails if this machine has another CA than the stored node.
 pub(crate) fn check_same_cluster(stored: &NodeFiles, disk: &dyn Files) -> Result<(), RecoverError> {
     let Some(path) = other_ca(stored, disk) else { return Ok(()) };
     Err(RecoverError::Unfit(format!(
@@ -43,8 +44,9 @@ pub(crate) fn check_same_cluster(stored: &NodeFiles, disk: &dyn Files) -> Result
     )))
 }
 
-/// Whether a file is the agent's own. These never go back in time.
-pub(crate) fn is_agents(node: &NodeFiles, path: &str) -> bool {
+/// Whether a file belongs to the agent: its configuration, keys or unit. Such files are never
+/// replaced by earlier versions.
+pub(crate) fn is_agent_file(node: &NodeFiles, path: &str) -> bool {
     let folder = resolve(&node.agent_config, ".");
     path == node.agent_config
         || path.contains(AGENT_UNIT)
@@ -52,6 +54,8 @@ pub(crate) fn is_agents(node: &NodeFiles, path: &str) -> bool {
 }
 
 impl Prepared {
+    /// Plans to write the stored files that this machine needs. `unfinished`: the journal of an
+    /// earlier run that did not end.
     pub(crate) fn add_stored(&mut self, unfinished: Option<&Journal>) {
         let present = self.present_layout();
         self.is_installed = unfinished.is_none_or(|journal| journal.had_control_plane)
@@ -83,16 +87,18 @@ impl Prepared {
         );
         let settings =
             Vec::from_iter(layout.services().into_iter().flat_map(|service| service.paths));
-        // Release d1d8821 took all settings below /usr for a package's.
-        let is_own = |file: &&NodeFile| {
+        // Agents of 0.1.2 marked all settings below /usr as a package's, so the mark is checked.
+        let is_restorable = |file: &&NodeFile| {
             !file.is_for_reference || settings.contains(&file.path) && !is_packaged(&file.path)
         };
-        for file in stored.files.iter().filter(is_own).filter(|file| !kept.contains(&file.path)) {
-            // A file that a crash has left empty is as good as none, and so is a broken manifest.
+        for file in
+            stored.files.iter().filter(is_restorable).filter(|file| !kept.contains(&file.path))
+        {
+            // An empty file, as a crash leaves it, counts as missing. So does a broken manifest.
             let is_pod = |layout: &Layout| layout.pods.iter().any(|(path, _)| *path == file.path);
             let is_there = disk.content(&file.path).is_some_and(|content| !content.is_empty())
                 && (is_pod(&present) || !is_pod(&layout) || is_addition(&layout, &file.path));
-            if !is_there || replaces && !(self.is_installed && is_agents(&stored, &file.path)) {
+            if !is_there || replaces && !(self.is_installed && is_agent_file(&stored, &file.path)) {
                 self.put_with_permissions(file);
             }
         }
@@ -104,11 +110,13 @@ impl Prepared {
         }
         self.add_logs();
         self.spare_folders_of_server();
-        let own = layout.server.iter().flat_map(Server::own_folders).collect::<Vec<_>>();
-        let links =
-            stored.folders.iter().filter(|one| own.contains(&one.path) && !one.link.is_empty());
-        let lost =
-            links.filter(|one| inspect(&disk, &one.path).is_some_and(|now| now.link.is_empty()));
+        let generated = layout.server.iter().flat_map(Server::own_folders).collect::<Vec<_>>();
+        let links = stored
+            .folders
+            .iter()
+            .filter(|folder| generated.contains(&folder.path) && !folder.link.is_empty());
+        let lost = links
+            .filter(|folder| inspect(&disk, &folder.path).is_some_and(|now| now.link.is_empty()));
         self.warnings.extend(lost.map(|NodeFolder { path, link, .. }| {
             format!("{path} was a link to {link}, but is a folder here, so it stays on this disk")
         }));
@@ -122,14 +130,15 @@ impl Prepared {
             }));
     }
 
-    /// The machine's token of k3s or rke2, if the stored node has another. An installer makes one.
+    /// The path of this machine's k3s or rke2 token, if it differs from the stored node's. That is
+    /// usual on a new machine, where the installer has generated one.
     pub(crate) fn foreign_token(&self) -> Option<String> {
         let (node, path) = (self.stored.as_ref()?, self.present_layout().token()?);
         let stored = FileSet::of(node).content(&Layout::of(node).token()?)?;
         self.files.disk.content(&path).filter(|own| *own != stored).map(|_| path)
     }
 
-    /// What a package or an installer leaves on a new machine is none.
+    /// Whether a control plane is configured here. A package's default files do not count.
     fn has_control_plane(&self, present: &Layout) -> bool {
         let disk = &self.files.disk;
         if let Some(token) = present.token() {
@@ -142,15 +151,17 @@ impl Prepared {
                 .all(|name| disk.has(&format!("{}/{name}", present.pki())))
     }
 
-    /// The units that the stored node ran, unless the machine has moved on to another one of etcd.
+    /// Chooses the systemd units to start: those that the stored node ran, or this machine's if it
+    /// keeps its files and has an etcd configured.
     fn choose_units(&mut self, stored: &Layout, present: &Layout, replaces: bool) {
-        let has_own = !replaces && present.etcd.as_ref().is_some_and(Etcd::is_configured);
-        let chosen = if has_own { present } else { stored };
+        let keeps_present_etcd =
+            !replaces && present.etcd.as_ref().is_some_and(Etcd::is_configured);
+        let chosen = if keeps_present_etcd { present } else { stored };
         let services = chosen.services().into_iter().chain(chosen.balancers.clone());
         self.files.units = Some(services.map(|service| service.unit).collect());
     }
 
-    /// A unit of etcd that would compete with the node's own for its ports.
+    /// Another enabled or running unit of etcd, which would take the ports of the recovered one.
     pub(crate) fn displaced_unit(&self) -> Option<String> {
         let (own, disk) = (self.layout().etcd?.unit, &self.files.disk);
         let other = self.present_layout().etcd?.unit.filter(|unit| Some(unit) != own.as_ref());
@@ -195,25 +206,28 @@ impl Prepared {
         }
     }
 
-    /// Drop-ins and manifests that came later would go on taking effect.
+    /// Plans to remove the drop-ins and manifests that were added after the stored version, since they
+    /// would still take effect.
     fn remove_additions(&mut self, stored: &NodeFiles) {
         let layout = self.layout();
         let settings = Vec::from_iter(layout.services().into_iter().flat_map(|unit| unit.paths));
-        // The agent of an earlier release has not looked there.
+        // A file counts as added only in a folder that the storing agent has read. Agents of earlier
+        // releases read fewer folders.
         let was_stored = |path: &String| match &layout.server {
             _ if settings.contains(path) => true,
             Some(_) => stored.folders.iter().any(|folder| folder.path == layout.manifests),
             None => !is_of_old_agent(stored) || is_below(path, &[&layout.manifests]),
         };
         let added =
-            changes(stored, &self.files, false).into_iter().filter(|one| one.kind == "added");
+            changes(stored, &self.files, false).into_iter().filter(|change| change.kind == "added");
         let is_due = |path: &String| {
-            is_addition(&layout, path) && was_stored(path) && !is_agents(stored, path)
+            is_addition(&layout, path) && was_stored(path) && !is_agent_file(stored, path)
         };
         self.files.removed = added.map(|change| change.path).filter(is_due).collect();
     }
 
-    /// k3s and rke2 make their folders from the data, and refuse files there that do not fit.
+    /// Leaves out the files that k3s and rke2 generate from etcd's data. They refuse to start if those
+    /// files differ from the data.
     pub(crate) fn spare_folders_of_server(&mut self) {
         let Some(server) = self.layout().server else { return };
         self.files.writes.0.retain(|path, _| !server.owns(path));
@@ -225,8 +239,8 @@ impl Prepared {
         self.files.folders.retain(|folder| !server.owns(&folder.path) || is_kept(folder));
     }
 
-    /// A unit among the packages' may have been written or edited by hand. It comes back if the
-    /// machine has none, or one that would start the program with other flags.
+    /// Plans to write a unit file from a packages' folder, such as /usr/lib/systemd, where it may have
+    /// been edited by hand. It is written if the machine lacks the unit, or has it with other flags.
     fn add_unit(
         &mut self,
         stored: &FileSet,

@@ -23,7 +23,7 @@ use crate::recover::files::checks::minor;
 use crate::recover::files::journal::State;
 use crate::recover::files::kubeadm::config_map;
 use crate::recover::files::prepare::{Identity, Prepared, choose, is_called};
-use crate::recover::files::stored::{is_agents, other_ca};
+use crate::recover::files::stored::{is_agent_file, other_ca};
 use crate::recover::{RecoverError, failed};
 use crate::support::text;
 
@@ -86,8 +86,8 @@ pub(crate) async fn version(
             text::time(time_ms)
         )));
     };
-    old.files.retain(|file| !is_agents(newest, &file.path));
-    old.files.extend(newest.files.iter().filter(|file| is_agents(newest, &file.path)).cloned());
+    old.files.retain(|file| !is_agent_file(newest, &file.path));
+    old.files.extend(newest.files.iter().filter(|file| is_agent_file(newest, &file.path)).cloned());
     Ok(NodeFiles { agent_config: newest.agent_config.clone(), ..old })
 }
 
@@ -123,7 +123,7 @@ impl Node {
             false => changes(&old, &FileSet::of(newest), false),
         };
         let paths = Vec::from_iter(
-            found.into_iter().map(|change| change.path).filter(|path| !is_agents(newest, path)),
+            found.into_iter().map(|change| change.path).filter(|path| !is_agent_file(newest, path)),
         );
         if let Ok(moment) = jiff::Timestamp::from_millisecond(moment_ms)
             && !paths.is_empty()

@@ -1,4 +1,7 @@
 //! Looks at the vault, this machine and the other members, and changes none of them.
+//!
+//! A member that was added after the last snapshot is known only through its stored files or
+//! another member.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,6 +2,9 @@
 //!
 //! Both come in the order of their revisions. A record that only one side has counts unless a
 //! compaction explains it.
+//!
+//! If the member has compacted beyond the vault's revision, a missing record looks like a deleted
+//! one.
 
 use std::collections::HashSet;
 use std::io::Write;

@@ -2,6 +2,10 @@
 //!
 //! [`DrillLog::read`] reads the vault, and [`DrillLog::aged_audit`] is pure. A day has passed only
 //! if the vault can show all of its drills, and none of them has restored overdue data.
+//!
+//! Drills with `--no-record`, manual drills of a replica and manual drills that cannot start leave
+//! no trace. A scheduled drill that cannot run shows only as each machine's last finding between
+//! two reports.
 
 mod aged;
 mod day;

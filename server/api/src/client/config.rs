@@ -204,6 +204,7 @@ pub(super) fn normalise(text: &str, with_tls: bool) -> Result<String, ClientErro
         (false, true) => format!("https://{text}"),
         (false, false) => format!("http://{text}"),
     };
+    let full = with_usual_host(&full);
     let url = url::Url::parse(&full).map_err(|error| bad(&error.to_string()))?;
     match (url.scheme(), with_tls) {
         ("https", true) | ("http", false) => {}
@@ -223,6 +224,16 @@ pub(super) fn normalise(text: &str, with_tls: bool) -> Result<String, ClientErro
     Ok(full.trim_end_matches('/').to_owned())
 }
 
+/// etcdctl takes a missing host for this machine, and allows brackets around any host.
+fn with_usual_host(url: &str) -> String {
+    let (scheme, rest) = url.split_once("://").unwrap_or_default();
+    match rest.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        Some((host, port)) if !host.contains(':') => format!("{scheme}://{host}{port}"),
+        None if rest.starts_with(':') => format!("{scheme}://127.0.0.1{rest}"),
+        _ => url.to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -232,6 +243,9 @@ mod tests {
         assert_eq!(normalise("127.0.0.1:2379", false).unwrap(), "http://127.0.0.1:2379");
         assert_eq!(normalise("cp1:2379", true).unwrap(), "https://cp1:2379");
         assert_eq!(normalise("https://[::1]:2379/", true).unwrap(), "https://[::1]:2379");
+        for text in [":2379", "http://:2379", "[127.0.0.1]:2379", "http://[127.0.0.1]:2379"] {
+            assert_eq!(normalise(text, false).unwrap(), "http://127.0.0.1:2379");
+        }
         let socket = "unix:///run/a folder/etcd.sock";
         assert_eq!(normalise(socket, false).unwrap(), socket);
         for (text, tls, reason) in [

@@ -3,6 +3,9 @@
 //! The WAL has requests and no revisions. The database's consistent index says where it stands,
 //! but a last leaf that was not written makes that wrong. So a record is matched with the one entry
 //! that puts its key and value.
+//!
+//! If clients only repeat the same few puts, no record can be matched with its entry; a lost
+//! repetition then goes unseen, and the last revisions and versions are too low.
 
 use std::collections::HashMap;
 

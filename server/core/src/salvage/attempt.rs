@@ -1,4 +1,9 @@
-//! Brings the history of one base as far as the WAL leads.
+//! One attempt at a salvage: starts from a base (the damaged database, or a backup) and replays the
+//! WAL on it as far as that is possible.
+//!
+//! WAL entries have raft indexes and no revisions. An *anchor* ties one index to one revision, and a
+//! replay counts on from there. A *run* is a sequence of entries without a hole. The *floor* is the
+//! revision up to which the base's records are taken as they are.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -17,7 +22,7 @@ use super::{Doubt, Remains, Report, SalvageError, Salvaged};
 use crate::buckets::{AUTH_ROLES, AUTH_USERS, LEASE, SmallBuckets};
 use crate::revision::Revision;
 
-/// Each replay reads the records and the entries before its anchor again.
+/// These limit the time, since each replay reads the records and the entries before its anchor again.
 const MAX_RUNS: usize = 16;
 const MAX_REPLAYS_PER_RUN: usize = 8;
 
@@ -29,25 +34,25 @@ pub(super) struct Attempt<'a> {
     pub(super) report: Report,
     /// Where each replay began and ended, in order.
     pub(super) replays: Vec<Range<Anchor>>,
-    /// The revision from which the first audit had all entries.
+    /// The first revision from which records could be compared with WAL entries.
     pub(super) audited_from: Option<i64>,
     /// The revision that the database must have by its consistent index.
     pub(super) stored_revision: Option<i64>,
     /// Whether only one matching record, or the consistent index, ties added revisions to entries.
     pub(super) has_weak_anchor: bool,
-    /// Whether a record has stopped any replay.
+    /// Whether any replay has given a record that differs from a surviving one.
     pub(super) is_contradicted: bool,
-    /// The last entry whose revision a surviving record or a database gives.
+    /// The last entry whose revision is known from a surviving record or a database's consistent index.
     pub(super) last_match: Option<Anchor>,
     /// The state before the entries that nothing confirms as committed.
     pub(super) before_unconfirmed: Option<(Anchor, SmallBuckets)>,
 }
 
-/// Entries that one replay may apply in a row.
+/// The entries of one run that a single replay may apply: all, or those between two changes of term.
 #[derive(Clone, Copy)]
 struct Stretch<'a> {
     entries: &'a [Entry],
-    /// The run that they are a part of, and its anchors.
+    /// The whole run, and the anchors that were found in it.
     run: &'a [Entry],
     anchors: &'a [Anchor],
 }
@@ -56,7 +61,8 @@ struct Stretch<'a> {
 #[derive(Clone, Copy)]
 struct Contradiction {
     at: Anchor,
-    /// Whether its anchor is known to be right. A failed request can look like a record's.
+    /// Whether the replay's anchor is known to be right. A wrong anchor can come from a failed
+    /// request that has the same key and value as a record.
     is_certain: bool,
     /// Whether a wrongly guessed permission can be the cause.
     has_guessed: bool,
@@ -69,7 +75,7 @@ pub(super) fn run(
 ) -> Result<Salvaged, SalvageError> {
     let (mut attempt, runs) = (Attempt::new(remains, base, pages)?, &remains.log.runs);
     for run in &runs[runs.len().saturating_sub(MAX_RUNS)..] {
-        attempt.follow(run)?;
+        attempt.replay_run(run)?;
     }
     attempt.conclude()
 }
@@ -96,49 +102,53 @@ impl<'a> Attempt<'a> {
         })
     }
 
-    /// Whether the records are those of a sound tree, which no replay has to give.
-    fn continues_tree(&self) -> bool {
+    /// Whether the base is the member's database with an intact B+tree. Its records are then right
+    /// even where a replay gives other ones.
+    fn has_intact_database(&self) -> bool {
         self.pages == Pages::Linked && self.history.is_from_database
     }
 
-    /// A sound tree may have applied entries that the WAL has lost at the end of a term. So no
-    /// replay leads from one of its terms into the next.
-    fn follow(&mut self, run: &[Entry]) -> Result<(), SalvageError> {
+    /// Replays one run. An intact database may have applied entries that the WAL has lost at the end
+    /// of a term, so each term that the database has applied is replayed separately.
+    fn replay_run(&mut self, run: &[Entry]) -> Result<(), SalvageError> {
         let anchors = &anchor::find(self.remains, &self.history.records, run)?;
-        self.suspect_unlogged(anchors);
-        let applied = if self.continues_tree() { self.remains.database.applied_index } else { 0 };
+        self.mark_unlogged_records(anchors);
+        let applied =
+            if self.has_intact_database() { self.remains.database.applied_index } else { 0 };
         let starts = self.remains.log.term_starts(applied);
         let terms =
             Vec::from_iter(run.chunk_by(|_, next| starts.binary_search(&next.index).is_err()));
         for &entries in &terms[terms.len().saturating_sub(MAX_RUNS)..] {
-            self.follow_stretch(Stretch { entries, run, anchors })?;
+            self.replay_stretch(Stretch { entries, run, anchors })?;
         }
         let logged_from = anchors.first().map(|first| first.revision);
         self.audited_from = self.audited_from.or(logged_from.filter(|_| !self.replays.is_empty()));
         Ok(())
     }
 
-    fn follow_stretch(&mut self, stretch: Stretch<'_>) -> Result<(), SalvageError> {
+    /// Replays from one anchor after another, until a replay ends without a contradiction.
+    fn replay_stretch(&mut self, stretch: Stretch<'_>) -> Result<(), SalvageError> {
         let (run, floor) = (stretch.entries, self.history.floor);
         let is_inside =
             |anchor: &Anchor| anchor.index >= run[0].index && reaches(run, anchor.index);
         let mut anchors = Vec::from_iter(stretch.anchors.iter().copied().filter(is_inside));
         let mut claims =
             self.history.claims.iter().copied().filter(|claim| reaches(run, claim.index));
-        let is_independent = !self.history.is_from_database;
-        // Two matches among the base's records show that the WAL is that of its history.
+        let is_from_backup = !self.history.is_from_database;
+        // Two anchors among the backup's records show that the WAL belongs to the same history.
         let is_base_proven =
-            is_independent && anchors.get(1).is_some_and(|second| second.revision <= floor);
-        let own = claims.clone().next().filter(|claim| is_independent && claim.revision == floor);
-        anchors.extend(own);
+            is_from_backup && anchors.get(1).is_some_and(|second| second.revision <= floor);
+        let backup_anchor =
+            claims.clone().next().filter(|claim| is_from_backup && claim.revision == floor);
+        anchors.extend(backup_anchor);
         anchors.sort_by_key(|anchor| anchor.revision);
         let claim = claims
             .next_back()
             .map(|claim| anchor::before_claim(self.remains, &self.history.records, run, claim));
         let claim = claim.transpose()?;
 
-        // The earliest anchor checks the most records. After a contradiction, the last one before
-        // the next gap relies on the fewest.
+        // The first replay starts at the earliest anchor, and so checks the most records. After a
+        // contradiction, the last anchor before the next gap needs the fewest entries to be right.
         let replayed = self.replays.last().map_or(0, |last| last.end.revision);
         let (mut lowest, mut wanted) = (self.history.compacted.max(replayed), floor);
         let mut first: Option<Contradiction> = None;
@@ -151,7 +161,7 @@ impl<'a> Attempt<'a> {
                 let has_added =
                     self.replays.last().is_some_and(|last| last.end.revision > anchor.revision);
                 self.has_weak_anchor |= has_added
-                    && own != Some(anchor)
+                    && backup_anchor != Some(anchor)
                     && (anchors.len().max(stretch.anchors.len()) < 2 || !anchors.contains(&anchor));
                 first.take_if(|first| !first.is_certain);
                 break;
@@ -163,7 +173,7 @@ impl<'a> Attempt<'a> {
             }
             let is_certain = found.is_certain || first.is_some();
             first.get_or_insert(found).is_certain = is_certain;
-            if is_independent && anchor.revision <= floor && (found.is_certain || is_base_proven) {
+            if is_from_backup && anchor.revision <= floor && (found.is_certain || is_base_proven) {
                 self.report.diverges_at_index = Some(found.at.index);
                 break;
             }
@@ -180,9 +190,10 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
-    /// A record from the time of these anchors that no entry puts has wrong bytes. The first
-    /// anchor alone proves nothing. Around a new term, a sound tree may have it from a lost entry.
-    fn suspect_unlogged(&mut self, anchors: &[Anchor]) {
+    /// Marks a record as damaged if its revision lies between the anchors, but no entry has its key
+    /// and value. The first anchor may be wrong, so the range begins at the second. Near a change of
+    /// term nothing is marked, since an intact database may have the record from a lost entry.
+    fn mark_unlogged_records(&mut self, anchors: &[Anchor]) {
         let ([_, first, .., last], log) = (anchors, &self.remains.log) else { return };
         let applied =
             if self.pages == Pages::Linked { self.remains.database.applied_index } else { 0 };
@@ -204,7 +215,8 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// The first checkpoint that the run can bring up to date, or else the latest.
+    /// The leases and users from which a replay starts: the first checkpoint that the run continues
+    /// without a hole, or else the latest one, marked as outdated.
     fn checkpoint_for(&self, run: &[Entry]) -> Checkpoint {
         let all = &self.history.checkpoints;
         let is_reached = |checkpoint: &&Checkpoint| {
@@ -219,13 +231,14 @@ impl<'a> Attempt<'a> {
     fn access(&self, checkpoint: &Checkpoint) -> Result<Access, SalvageError> {
         let Remains { log, database, .. } = self.remains;
         let mut access = Access::of(log, checkpoint)?;
-        if self.continues_tree() {
+        if self.has_intact_database() {
             let last_start = log.term_starts(database.applied_index).last();
             access.complete_from = last_start.copied().unwrap_or(0);
         }
         Ok(access)
     }
 
+    /// Replays the entries after an anchor, and merges the resulting records into the history.
     fn replay_from(
         &mut self,
         anchor: Anchor,
@@ -246,7 +259,7 @@ impl<'a> Attempt<'a> {
             remains: self.remains,
             survivors: &self.history.records,
             is_complete,
-            checks_compares: !self.continues_tree(),
+            checks_compares: !self.has_intact_database(),
             checkpoint: &checkpoint,
             access,
         };
@@ -262,7 +275,7 @@ impl<'a> Attempt<'a> {
             }
             Outcome::Contradicted(at) => Some(Contradiction { at, is_certain: true, has_guessed }),
             Outcome::Finished(_) if !is_last_term => {
-                // The tree must have all that an earlier term has written.
+                // The database must have every revision that an earlier term has written.
                 let reached = replayed.end.revision;
                 replayed.stored_revision = (reached > database.revision()).then_some(reached);
                 None
@@ -287,7 +300,7 @@ impl<'a> Attempt<'a> {
         if audited.unexplained > 0 && is_last_term {
             weigh(Finding::ChangedAtRestart(audited.unexplained), &mut self.report);
         }
-        self.note_end(&mut replayed);
+        self.report_unconfirmed(&mut replayed);
         if replayed.end.revision > anchor.revision {
             let (first, last) = (anchor.revision + 1, replayed.end.revision);
             let equal = match (replayed.confirmed, replayed.records.len()) {
@@ -302,8 +315,8 @@ impl<'a> Attempt<'a> {
         Ok(contradiction)
     }
 
-    /// Takes over what a replay has found after its last match with a surviving record.
-    fn note_end(&mut self, replayed: &mut Replayed) {
+    /// Reports the doubts about the revisions after the last one that a surviving record confirms.
+    fn report_unconfirmed(&mut self, replayed: &mut Replayed) {
         if let Some(first) = replayed.unknown.first() {
             let (index, revision) = (first.index, first.revision);
             weigh(Finding::UnknownRevision { index, revision }, &mut self.report);
@@ -346,6 +359,7 @@ impl<'a> Attempt<'a> {
         }
     }
 
+    /// Adds records to the history. Each replaces the one with the same revision.
     fn merge(&mut self, new: impl Iterator<Item = Located>) {
         let (records, mut added) = (&mut self.history.records, Vec::new());
         for record in new {

@@ -1,5 +1,9 @@
 //! Weighs what the attempts have found: which of their results counts, how far it can be trusted,
 //! and how much the member may hold beyond it.
+//!
+//! A WAL that once lost an entry shows that only through the database, or through a transaction
+//! that names a later revision; a loss that etcd has run on shows only while the WAL or a backup
+//! has the lost keys.
 
 use std::cmp::Reverse;
 

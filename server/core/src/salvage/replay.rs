@@ -23,36 +23,40 @@ use crate::buckets::SmallBuckets;
 use crate::record::KeyValue;
 use crate::revision::{BucketKey, Revision};
 
+/// The result of one replay.
 pub(super) struct Replayed {
     /// The records of all revisions up to `end`.
     pub(super) records: Vec<Located>,
     pub(super) end: Anchor,
-    /// How many of them equal a surviving record.
+    /// How many of the records equal a surviving record.
     pub(super) confirmed: u64,
-    /// Whether a surviving record has another version, so that an earlier one must be missing.
+    /// Whether a surviving record has another `version` than the replay gives it. Then an earlier
+    /// write of its key is missing.
     pub(super) has_other_versions: bool,
     /// The revision at the database's consistent index, if the replay has passed that.
     pub(super) stored_revision: Option<i64>,
-    /// The buckets there, if a term has begun on the way and no sound tree gives the revisions.
+    /// The leases and users at that index, to compare with the database's. Set only if the replay
+    /// has crossed a change of term, where an entry may be lost, and the database is not intact.
     pub(super) stored_small: Option<SmallBuckets>,
-    /// The keys of requests of which nothing tells whether they were refused.
+    /// The keys of the requests that were left out because etcd may have denied them.
     pub(super) skipped: Vec<(Vec<u8>, Doubt)>,
-    /// Whether any permission was not known.
+    /// Whether the permission of any request's user had to be guessed.
     pub(super) has_guessed: bool,
     /// The last entry whose records equal surviving ones, or else the anchor.
     pub(super) last_match: Anchor,
-    /// The compares since then that name a revision which their key did not have.
+    /// The compares after `last_match` that name a revision which their key did not have.
     pub(super) unknown: Vec<UnknownRevision>,
     /// The state before the entries that nothing confirms as committed.
     pub(super) before_unconfirmed: Option<(Anchor, SmallBuckets)>,
     pub(super) outcome: Outcome,
 }
 
+/// A compare in a transaction that names a revision which the replay has not given to its key.
 pub(super) struct UnknownRevision {
     pub(super) index: u64,
     pub(super) key: Vec<u8>,
     pub(super) revision: i64,
-    /// For the first one: by how much it is above the revision that the replay has given the key.
+    /// For the first such compare: `revision` minus the key's revision in the replay. Otherwise 0.
     pub(super) offset: i64,
 }
 
@@ -65,18 +69,19 @@ pub(super) enum Outcome {
 
 pub(super) struct Replay<'a> {
     pub(super) remains: &'a Remains,
-    /// The records so far.
+    /// The records of the base and of earlier replays.
     pub(super) survivors: &'a [Located],
     /// Whether no record is missing up to the database's consistent index.
     pub(super) is_complete: bool,
-    /// False if a sound tree gives the revisions, whatever a client has named.
+    /// Whether compares are used to check the revisions. An intact database needs no such check.
     pub(super) checks_compares: bool,
     pub(super) checkpoint: &'a Checkpoint,
     pub(super) access: &'a Access,
 }
 
 impl Replay<'_> {
-    /// Applies an entry. If it is not known whether it was refused, the next record tells.
+    /// Applies an entry. If its user's permission is unknown, the request counts as allowed only if
+    /// it could have written the next surviving record.
     fn apply(
         &self,
         machine: &mut Machine,
@@ -118,7 +123,7 @@ impl Replay<'_> {
         Ok(if was_allowed { machine.apply(&request)? } else { Vec::new() })
     }
 
-    /// `entries`: those after the anchor.
+    /// Applies the `entries` that follow the anchor, until the first contradiction.
     pub(super) fn run(
         &self,
         anchor: Anchor,
@@ -206,9 +211,9 @@ impl Replayed {
             let written = split_after(split_after(&self.records, revision).0, revision - 1).1;
             let checksum = Fingerprint::of(key, &[]).key;
             if revision >= first && written.iter().all(|one| one.fingerprint.key != checksum) {
-                let mut own = self.records.iter().rev().take_while(|_| self.unknown.is_empty());
-                let own = own.find(|record| record.fingerprint.key == checksum);
-                let offset = own.map_or(0, |record| revision - record.main);
+                let mut earlier = self.records.iter().rev().take_while(|_| self.unknown.is_empty());
+                let last_write = earlier.find(|record| record.fingerprint.key == checksum);
+                let offset = last_write.map_or(0, |record| revision - record.main);
                 self.unknown.push(UnknownRevision { index, key: key.to_vec(), revision, offset });
             }
         }
@@ -240,18 +245,18 @@ impl Replayed {
                 self.records.push(Located { doubt: None, ..*survivor });
                 continue;
             }
-            // If no request has put it, it is this record with wrong bytes.
+            // A survivor that no request in the WAL has written is a damaged copy of this record.
             let is_logged =
                 !survivor.is_tombstone && remains.log.puts.contains_key(&survivor.fingerprint);
             let is_alike = found.key == content.key && found.version == content.version
                 || !tombstone && found.value == content.value;
             let has_other_lease = found == KeyValue { lease: found.lease, ..content };
-            let is_garbled = survivor.place == Place::Database
+            let is_damaged_copy = survivor.place == Place::Database
                 && bytes.len() == content.to_bytes().len()
                 && (survivor.is_damaged()
                     || survivor.overflows && has_other_lease
                     || !is_logged && (survivor.overflows || is_alike));
-            if !is_garbled {
+            if !is_damaged_copy {
                 return Ok(false);
             }
             self.records.push(Located {

@@ -10,6 +10,8 @@
 //! The benchmark prints results and their bounds. A result outside its bound is no failure; a
 //! program that fails is. Compared programs run alternately, and the medians count. All processes
 //! are ended before it exits.
+//!
+//! `bench --holdfast PATH --only PART` repeats one part, and `--huge` adds the backups of 8 GB.
 
 mod backup;
 mod changes;

@@ -23,7 +23,7 @@ pub enum AccessError {
         source: ServiceError,
     },
     /// No configured provider opens the seed.
-    #[error("data key {seed} cannot be opened: {}", list(errors))]
+    #[error("{}", locked(*seed, errors))]
     Locked {
         /// Its id.
         seed: SeedId,
@@ -87,7 +87,34 @@ impl AccessError {
     }
 }
 
-fn list(errors: &[(String, WrapError)]) -> String {
-    let lines = errors.iter().map(|(name, error)| format!("{name}: {error}"));
-    lines.collect::<Vec<_>>().join("; ")
+/// A wrong key file is the usual cause, and needs none of the names of objects.
+fn locked(seed: SeedId, errors: &[(String, WrapError)]) -> String {
+    let (mut keys, mut given) = (Vec::new(), String::new());
+    for (_, error) in errors {
+        let needed = match error {
+            WrapError::WrongKey { needed, .. } => {
+                "; the configured key with that name is a different one".clone_into(&mut given);
+                needed
+            }
+            WrapError::NoProvider { needed, configured, .. } => {
+                if given.is_empty() {
+                    given = format!(". Configured keys: {configured}");
+                }
+                needed
+            }
+            _ => {
+                let lines = errors.iter().map(|(name, error)| format!("{name}: {error}"));
+                let lines = Vec::from_iter(lines).join("; ");
+                return format!("data key {seed} cannot be opened: {lines}");
+            }
+        };
+        keys.push(needed.to_string());
+    }
+    keys.sort();
+    keys.dedup();
+    format!(
+        "the given keys do not open this vault. Its data cannot be opened without {}{given}. Add \
+         that key to the key file, or give the vault's recovery sheet with --keys",
+        keys.join(", or ")
+    )
 }

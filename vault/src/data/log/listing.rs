@@ -1,4 +1,7 @@
-//! Which log objects a store has.
+//! Finds out which objects of the revision log a store has.
+//!
+//! An *epoch* is the log that one agent has written in one go. Its objects are numbered from 1, and
+//! its older ones may have been merged into *packs*.
 //!
 //! A log can have millions of objects, so usually only the end of each epoch is listed. The objects
 //! before it are taken to exist until a reader comes to them.
@@ -19,15 +22,15 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Numbers from here on belong to no epoch: one lasts 30 days at most.
+/// No object has a number this high, because an epoch lasts 30 days at most.
 const MAX_NUMBER: u64 = 1 << 23;
 /// How many objects at the end of an epoch are listed. That is usually all since the last snapshot,
 /// and fits into one page together with those that are newer than the status.
 const END_OBJECTS: u64 = 800;
 const PAGES_AT_ONCE: usize = 20;
-/// After this many holes that are real, a listing is believed.
-const HOLES_ASKED: usize = 8;
-/// Up to this length, the last object is fetched before it is known to be the last.
+/// A number that a listing lacks is asked for by name, until this many were really missing.
+const MAX_HOLES_CHECKED: usize = 8;
+/// The last listed object is fetched ahead if it has at most this length.
 const AHEAD_BYTES: u64 = 4 << 20;
 
 /// The lengths of objects of one epoch, by number.
@@ -40,27 +43,27 @@ pub struct Run {
     pub listed: LogEpoch,
     /// The numbers that must exist.
     pub numbers: Range<u64>,
-    /// Lower numbers were not listed. No pack has a higher one.
+    /// The first number that was listed. All packed objects have lower numbers.
     pub listed_from: u64,
-    /// How many of the lower numbers are packed.
+    /// How many objects below `listed_from` are in packs.
     packed: u64,
     /// The sizes of the listed objects, by number.
     pub sizes: BTreeMap<u64, u64>,
-    /// The store has no wrap of its data seed, so its records cannot be opened.
+    /// Whether every wrapped copy of the epoch's data key is lost, so that its records are unreadable.
     pub(super) lacks_seed: bool,
-    /// A revision that it is known to have reached, even if those objects are lost; 0: none.
+    /// A revision that the epoch is known to have reached, even if its last objects are lost; 0: none.
     pub(super) reached: i64,
 }
 
-/// How much of the log is listed. Unless it begins with epoch 0, earlier epochs are left out,
-/// and so are those whose commit is lost.
+/// How much of the log is listed. Epochs before the named one are left out. Only a listing from
+/// epoch 0 also looks for an epoch that the head does not name, because its commit is lost.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Extent {
     /// All objects from this place on.
     From(Place),
     /// The ends of this epoch and of all later ones.
     Ends(u64),
-    /// The same, but from the oldest epoch on that has objects outside of packs.
+    /// The ends of this epoch, of all later ones, and of earlier ones that still have unpacked objects.
     EndsWithUnpacked(u64),
 }
 
@@ -74,8 +77,8 @@ pub(super) struct Listing {
     pub(super) packs: Packs,
 }
 
-/// What is known before the epochs are listed.
-struct Known {
+/// What the agent's status and the head say before the epochs are listed.
+struct Expected {
     /// The last object that the agent's status names.
     end: LogPosition,
     /// The epochs of which the store has objects; `None`: it was not asked.
@@ -96,7 +99,7 @@ impl Run {
         self.sizes.len() + (self.numbers.start + self.packed..self.listed_from).count()
     }
 
-    /// Their bytes. An object that was not listed counts as an average one.
+    /// The bytes of its unpacked objects. An object that was not listed counts as an average one.
     pub fn bytes(&self) -> u64 {
         let listed: u64 = self.sizes.values().sum();
         let average = listed.checked_div(self.sizes.len() as u64).unwrap_or(0);
@@ -107,7 +110,7 @@ impl Run {
         chain: &Chain,
         listed: &LogEpoch,
         extent: Extent,
-        known: &Known,
+        known: &Expected,
     ) -> Result<Run, StoreError> {
         let (access, epoch) = (chain.access(), listed.epoch);
         let end = Some(&known.end).filter(|end| end.epoch == epoch).cloned().unwrap_or_default();
@@ -119,7 +122,9 @@ impl Run {
         };
         let packed = known.packs.among(epoch, first..unpacked).map(among).sum();
         let lowest = match extent {
-            Extent::From((own, number)) if own == epoch => number.clamp(unpacked, MAX_NUMBER),
+            Extent::From((first_epoch, number)) if first_epoch == epoch => {
+                number.clamp(unpacked, MAX_NUMBER)
+            }
             _ => unpacked,
         };
         if packed > 0
@@ -159,7 +164,7 @@ impl Run {
             listed_from = lowest;
         }
         let mut reached = end.through_revision;
-        // The messages are sealed under the index seed.
+        // An object's summary is encrypted with the index key, so it is readable without the data key.
         if let Some((last, _)) = sizes.last_key_value().filter(|_| lacks_seed)
             && let Ok(last) = access.read_log(epoch, *last).await
         {
@@ -185,6 +190,7 @@ async fn first_number(chain: &Chain, listed: &LogEpoch, packs: &Packs) -> Result
     Ok(object.into_iter().chain(pack).min().map_or(first, |number| number.max(first)))
 }
 
+/// The length of a log object; `None` if it is missing or unavailable.
 async fn size_of(access: &Access, (epoch, number): Place) -> Result<Option<u64>, StoreError> {
     match access.store().head(&access.names().log(epoch, number)).await {
         Err(error) if error.is_lost_or_unavailable() => Ok(None),
@@ -192,8 +198,8 @@ async fn size_of(access: &Access, (epoch, number): Place) -> Result<Option<u64>,
     }
 }
 
-/// Lists an epoch from a number near its end on, but not below `lowest`, and returns that number
-/// too. The agent has `stored` this number; 0: unknown.
+/// Lists the last objects of an epoch, from `lowest` at the earliest. Returns the first number of
+/// that listing, and the lengths. `stored`: the last number in the agent's status; 0: unknown.
 async fn list_end(
     access: &Access,
     (epoch, lowest): Place,
@@ -210,11 +216,12 @@ async fn list_end(
             return Ok((from, sizes));
         }
     }
-    list(near_end(access, (epoch, lowest)).await?).await
+    list(search_near_end(access, (epoch, lowest)).await?).await
 }
 
-/// Asks for single names until it is near the last one. A hole only makes the result lower.
-async fn near_end(access: &Access, (epoch, lowest): Place) -> Result<u64, StoreError> {
+/// Searches by single requests for a number at most [`END_OBJECTS`] below the last object. A missing
+/// object only makes the result lower.
+async fn search_near_end(access: &Access, (epoch, lowest): Place) -> Result<u64, StoreError> {
     let (mut low, mut high) = (lowest, MAX_NUMBER);
     let mut probes = vec![low + END_OBJECTS];
     loop {
@@ -272,7 +279,7 @@ async fn fill_holes(
 ) -> Result<(), StoreError> {
     let mut holes = 0;
     for number in numbers {
-        if holes == HOLES_ASKED {
+        if holes == MAX_HOLES_CHECKED {
             break;
         }
         if let Entry::Vacant(hole) = sizes.entry(number) {
@@ -326,7 +333,7 @@ impl Listing {
             }
         };
         let end = status.and_then(|status| status.log_end).unwrap_or_default();
-        let known = Known { end, folders, packs: chain.packs(), reads_ahead };
+        let known = Expected { end, folders, packs: chain.packs(), reads_ahead };
         first = known.folders.iter().flatten().copied().fold(first, u64::min);
         let wanted = epochs.iter().filter(|listed| listed.epoch >= first);
         let runs: Vec<_> = wanted.map(|listed| Run::list(chain, listed, extent, &known)).collect();
@@ -339,8 +346,8 @@ impl Listing {
     }
 }
 
-/// Opens the last object of an epoch above the head's, unless its commit is only on the way: the
-/// chain was read before it, or a replica is being updated.
+/// The end of an epoch that is newer than the head, which shows that a commit is lost. `None` also
+/// if the commit may still come: it was written after the head was read, or this is a replica.
 async fn unlisted_end(chain: &Chain, folders: &[u64]) -> Result<Option<LogPosition>, StoreError> {
     let (access, head) = (chain.access(), chain.head());
     for &epoch in folders.iter().rev().filter(|epoch| **epoch > head.epoch) {

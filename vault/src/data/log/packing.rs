@@ -3,6 +3,9 @@
 //! Packing only adds: each pack is read back and compared, and one commit names them all. A prune
 //! deletes the originals later. What follows the newest snapshot is not packed, so the newest state
 //! needs no pack.
+//!
+//! Secrets stay uncompressed, so for a cluster that encrypts all resources packs save requests, but
+//! few bytes.
 
 use super::listing::Run;
 use super::objects::Log;
