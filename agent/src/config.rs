@@ -25,6 +25,7 @@ mod reference;
 mod revision_log;
 mod run;
 pub mod sandbox;
+pub(crate) mod secret_file;
 mod sections;
 mod size;
 mod timings;

@@ -12,7 +12,6 @@ pub mod keys;
 pub mod manual_prune;
 pub mod packing;
 mod repair;
-pub(crate) mod secret_file;
 #[doc(hidden)]
 pub mod sheet;
 pub mod verify;
@@ -205,7 +204,7 @@ pub fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, OpenError> {
             _ => format!("the key file cannot be read: {error}"),
         })
     };
-    secret_file::read(path).map_err(cannot)
+    crate::config::secret_file::read(path).map_err(cannot)
 }
 
 fn read_recovery_key(path: &Path) -> Result<RecoveryKey, OpenError> {

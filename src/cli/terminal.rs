@@ -15,12 +15,13 @@ const MIN_WIDTH: usize = 40;
 const PROGRAMS: [&str; 10] =
     ["holdfast", "kubectl", "systemctl", "etcdctl", "etcdutl", "sudo", "mv", "cp", "rm", "chown"];
 
-/// `println!` for sentences. With `-o json` they go to standard error, since standard output belongs
-/// to the document.
+/// `println!` for sentences. With `-o json` they go to standard error, since standard output
+/// belongs to the document.
 macro_rules! outln {
-    ($($format:tt)+) => {
-        $crate::cli::terminal::print_for_people(&$crate::cli::terminal::fit(std::io::stdout(), format!($($format)+)))
-    };
+    ($($format:tt)+) => {{
+        let text = $crate::cli::terminal::fit(std::io::stdout(), format!($($format)+));
+        $crate::cli::terminal::print_for_people(&text)
+    }};
 }
 
 /// `eprintln!` for sentences.

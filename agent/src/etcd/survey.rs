@@ -77,7 +77,7 @@ pub fn client_config(config: &EtcdConfig) -> Result<ClientConfig, ConnectError> 
     }
     if let (Some(user), Some(path)) = (&config.user, &config.password_file) {
         let unreadable = |source| ConnectError::Password { path: path.clone(), source };
-        let bytes = crate::vaults::secret_file::read(path).map_err(unreadable)?;
+        let bytes = crate::config::secret_file::read(path).map_err(unreadable)?;
         let text =
             str::from_utf8(&bytes).map_err(|error| unreadable(std::io::Error::other(error)))?;
         client = client.with_credentials(user, text.trim_end_matches(['\r', '\n']));

@@ -366,6 +366,12 @@ impl fmt::Display for RestoreReport {
         if self.cleaned_up {
             writeln!(f, "  cleaned up after an earlier, interrupted restore")?;
         }
+        self.print_next_steps(f)
+    }
+}
+
+impl RestoreReport {
+    fn print_next_steps(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.kubelet {
             Some(kubelet) if f.alternate() => write!(f, "  to start etcd: {kubelet}")?,
             Some(kubelet) => {

@@ -181,12 +181,6 @@ impl MemberArguments {
             },
             urls => urls.to_vec(),
         };
-        let manifest_tls = source.map(|it| it.tls()).unwrap_or_default();
-        let kubeadm = node.tls();
-        let known = TlsFiles {
-            client: manifest_tls.client.or(kubeadm.client),
-            peer: manifest_tls.peer.or(kubeadm.peer),
-        };
         let peer_urls: Vec<String> = peer_urls.split(',').map(str::to_owned).collect();
         let other_directory =
             found.as_ref().filter(|_| manifest.is_none()).and_then(other_directory);
@@ -200,11 +194,18 @@ impl MemberArguments {
             name,
             peer_urls,
             client_urls,
-            tls: self.tls.files(known),
+            tls: self.tls.files(known_tls(source, node)),
             manifest,
             from_manifest,
         })
     }
+}
+
+/// The certificates that the manifest names, or else kubeadm's.
+fn known_tls(manifest: Option<&EtcdManifest>, node: &Node) -> TlsFiles {
+    let (named, kubeadm) =
+        (manifest.map(|manifest| manifest.tls()).unwrap_or_default(), node.tls());
+    TlsFiles { client: named.client.or(kubeadm.client), peer: named.peer.or(kubeadm.peer) }
 }
 
 fn other_directory(manifest: &EtcdManifest) -> Option<String> {

@@ -206,13 +206,13 @@ impl Prepared {
         }
     }
 
-    /// Plans to remove the drop-ins and manifests that were added after the stored version, since they
-    /// would still take effect.
+    /// Plans to remove the drop-ins and manifests that were added after the stored version, since
+    /// they would still take effect.
     fn remove_additions(&mut self, stored: &NodeFiles) {
         let layout = self.layout();
         let settings = Vec::from_iter(layout.services().into_iter().flat_map(|unit| unit.paths));
-        // A file counts as added only in a folder that the storing agent has read. Agents of earlier
-        // releases read fewer folders.
+        // A file counts as added only in a folder that the storing agent has read. Agents of
+        // earlier releases read fewer folders.
         let was_stored = |path: &String| match &layout.server {
             _ if settings.contains(path) => true,
             Some(_) => stored.folders.iter().any(|folder| folder.path == layout.manifests),
@@ -226,8 +226,8 @@ impl Prepared {
         self.files.removed = added.map(|change| change.path).filter(is_due).collect();
     }
 
-    /// Leaves out the files that k3s and rke2 generate from etcd's data. They refuse to start if those
-    /// files differ from the data.
+    /// Leaves out the files that k3s and rke2 generate from etcd's data. They refuse to start if
+    /// those files differ from the data.
     pub(crate) fn spare_folders_of_server(&mut self) {
         let Some(server) = self.layout().server else { return };
         self.files.writes.0.retain(|path, _| !server.owns(path));
@@ -239,8 +239,9 @@ impl Prepared {
         self.files.folders.retain(|folder| !server.owns(&folder.path) || is_kept(folder));
     }
 
-    /// Plans to write a unit file from a packages' folder, such as /usr/lib/systemd, where it may have
-    /// been edited by hand. It is written if the machine lacks the unit, or has it with other flags.
+    /// Plans to write a unit file from a packages' folder, such as /usr/lib/systemd, where it may
+    /// have been edited by hand. It is written if the machine lacks the unit, or has it with other
+    /// flags.
     fn add_unit(
         &mut self,
         stored: &FileSet,

@@ -1,9 +1,9 @@
 //! One attempt at a salvage: starts from a base (the damaged database, or a backup) and replays the
 //! WAL on it as far as that is possible.
 //!
-//! WAL entries have raft indexes and no revisions. An *anchor* ties one index to one revision, and a
-//! replay counts on from there. A *run* is a sequence of entries without a hole. The *floor* is the
-//! revision up to which the base's records are taken as they are.
+//! WAL entries have raft indexes and no revisions. An *anchor* ties one index to one revision, and
+//! a replay counts on from there. A *run* is a sequence of entries without a hole. The *floor* is
+//! the revision up to which the base's records are taken as they are.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -22,7 +22,8 @@ use super::{Doubt, Remains, Report, SalvageError, Salvaged};
 use crate::buckets::{AUTH_ROLES, AUTH_USERS, LEASE, SmallBuckets};
 use crate::revision::Revision;
 
-/// These limit the time, since each replay reads the records and the entries before its anchor again.
+/// These limit the time, since each replay reads the records and the entries before its anchor
+/// again.
 const MAX_RUNS: usize = 16;
 const MAX_REPLAYS_PER_RUN: usize = 8;
 
@@ -42,13 +43,15 @@ pub(super) struct Attempt<'a> {
     pub(super) has_weak_anchor: bool,
     /// Whether any replay has given a record that differs from a surviving one.
     pub(super) is_contradicted: bool,
-    /// The last entry whose revision is known from a surviving record or a database's consistent index.
+    /// The last entry whose revision is known from a surviving record or a database's consistent
+    /// index.
     pub(super) last_match: Option<Anchor>,
     /// The state before the entries that nothing confirms as committed.
     pub(super) before_unconfirmed: Option<(Anchor, SmallBuckets)>,
 }
 
-/// The entries of one run that a single replay may apply: all, or those between two changes of term.
+/// The entries of one run that a single replay may apply: all, or those between two changes of
+/// term.
 #[derive(Clone, Copy)]
 struct Stretch<'a> {
     entries: &'a [Entry],
@@ -108,8 +111,8 @@ impl<'a> Attempt<'a> {
         self.pages == Pages::Linked && self.history.is_from_database
     }
 
-    /// Replays one run. An intact database may have applied entries that the WAL has lost at the end
-    /// of a term, so each term that the database has applied is replayed separately.
+    /// Replays one run. An intact database may have applied entries that the WAL has lost at the
+    /// end of a term, so each term that the database has applied is replayed separately.
     fn replay_run(&mut self, run: &[Entry]) -> Result<(), SalvageError> {
         let anchors = &anchor::find(self.remains, &self.history.records, run)?;
         self.mark_unlogged_records(anchors);
@@ -191,8 +194,8 @@ impl<'a> Attempt<'a> {
     }
 
     /// Marks a record as damaged if its revision lies between the anchors, but no entry has its key
-    /// and value. The first anchor may be wrong, so the range begins at the second. Near a change of
-    /// term nothing is marked, since an intact database may have the record from a lost entry.
+    /// and value. The first anchor may be wrong, so the range begins at the second. Near a change
+    /// of term nothing is marked, since an intact database may have the record from a lost entry.
     fn mark_unlogged_records(&mut self, anchors: &[Anchor]) {
         let ([_, first, .., last], log) = (anchors, &self.remains.log) else { return };
         let applied =

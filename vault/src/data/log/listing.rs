@@ -49,9 +49,11 @@ pub struct Run {
     packed: u64,
     /// The sizes of the listed objects, by number.
     pub sizes: BTreeMap<u64, u64>,
-    /// Whether every wrapped copy of the epoch's data key is lost, so that its records are unreadable.
+    /// Whether every wrapped copy of the epoch's data key is lost, so that its records are
+    /// unreadable.
     pub(super) lacks_seed: bool,
-    /// A revision that the epoch is known to have reached, even if its last objects are lost; 0: none.
+    /// A revision that the epoch is known to have reached, even if its last objects are lost; 0:
+    /// none.
     pub(super) reached: i64,
 }
 
@@ -63,7 +65,8 @@ pub(super) enum Extent {
     From(Place),
     /// The ends of this epoch and of all later ones.
     Ends(u64),
-    /// The ends of this epoch, of all later ones, and of earlier ones that still have unpacked objects.
+    /// The ends of this epoch, of all later ones, and of earlier ones that still have unpacked
+    /// objects.
     EndsWithUnpacked(u64),
 }
 
@@ -164,7 +167,8 @@ impl Run {
             listed_from = lowest;
         }
         let mut reached = end.through_revision;
-        // An object's summary is encrypted with the index key, so it is readable without the data key.
+        // An object's summary is encrypted with the index key, so it is readable without the data
+        // key.
         if let Some((last, _)) = sizes.last_key_value().filter(|_| lacks_seed)
             && let Ok(last) = access.read_log(epoch, *last).await
         {
@@ -219,8 +223,8 @@ async fn list_end(
     list(search_near_end(access, (epoch, lowest)).await?).await
 }
 
-/// Searches by single requests for a number at most [`END_OBJECTS`] below the last object. A missing
-/// object only makes the result lower.
+/// Searches by single requests for a number at most [`END_OBJECTS`] below the last object. A
+/// missing object only makes the result lower.
 async fn search_near_end(access: &Access, (epoch, lowest): Place) -> Result<u64, StoreError> {
     let (mut low, mut high) = (lowest, MAX_NUMBER);
     let mut probes = vec![low + END_OBJECTS];
