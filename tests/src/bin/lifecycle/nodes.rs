@@ -92,7 +92,8 @@ impl Life {
     /// The time of each snapshot by its number, as a machine with only the key file finds it.
     pub(crate) async fn catalogue(&self) -> Result<BTreeMap<i64, i64>, String> {
         let output = self.site.run_outside(&["snapshots", "-o", "json"]).await;
-        let list: Value = serde_json::from_str(&output.out).map_err(|_| output.text)?;
+        let list = serde_json::from_str(&output.out).ok().filter(Value::is_array);
+        let list = list.ok_or(output.text)?;
         let entry = |one: &Value| one["number"].as_i64().zip(one["time_ms"].as_i64());
         Ok(items(&list).filter_map(entry).collect())
     }

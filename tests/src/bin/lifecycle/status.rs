@@ -33,12 +33,11 @@ pub(crate) struct Interval {
 
 impl Status {
     pub(crate) fn parse(output: &Output) -> Status {
-        let Ok(report) = serde_json::from_str::<Value>(&output.out) else {
-            assert!(!output.succeeded, "no JSON: {}", output.text);
-            let problems = vec![output.error().to_owned()];
-            return Status { problems, ..Status::default() };
-        };
+        let report: Value = serde_json::from_str(&output.out).expect(&output.text);
         assert_eq!(report["ok"], output.succeeded, "the exit code differs: {}", output.text);
+        if report["error"].is_string() {
+            return Status { problems: vec![output.error().to_owned()], ..Status::default() };
+        }
         let text = |problem: &Value| problem["text"].as_str().expect("a text").to_owned();
         let mut stores: Vec<Store> = items(&report["stores"]).map(Store::parse).collect();
         if stores.is_empty() {
