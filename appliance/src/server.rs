@@ -116,7 +116,8 @@ impl Running {
         })
     }
 
-    /// Whether that member has connected to it. Upstream's etcd does not tell.
+    /// Whether that member has connected to it. Upstream's etcd does not tell, so with that server
+    /// a learner can be promoted although one voter cannot reach it.
     pub(crate) fn is_dialled_by(&self, id: u64) -> bool {
         match self {
             Running::Bundled(member) => member.is_dialled_by(id),

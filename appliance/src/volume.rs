@@ -131,7 +131,7 @@ pub(crate) fn is_whole(report: &Report) -> bool {
     report.is_consistent() && report.lost_entries == 0
 }
 
-/// The data that was moved aside. Only a person deletes it.
+/// The data that was moved aside. Only a person deletes it, and no later recovery uses it.
 pub(crate) fn moved_aside(settings: &Settings) -> Vec<PathBuf> {
     let is_aside = |entry: &fs::DirEntry| {
         let name = entry.file_name().to_string_lossy().into_owned();

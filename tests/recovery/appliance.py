@@ -2,6 +2,20 @@
 
 The times are printed, not judged. They count from the start of the last container, which
 Kubernetes rounds down to a second, and include the delay of the readiness probe.
+
+Single runs with a tiny database took these seconds until the cluster served, and until it had
+three voters:
+
+    PVCs deleted                     bundled server   with cached names   upstream's etcd 3.6
+    one                              0 and 5          0 and 19            0 and 4
+    two                              10 and 16        12 and 18           12 and 24
+    three                            8 and 14         38 and 43           6 and 17
+    three, without an orderly stop                                        62 and 79
+
+The bundled server ran in a release build. Upstream's etcd ran under an unoptimised build, on a busy
+EPYC. In the middle column, CoreDNS caches pods' names for 30 s; in the others it does not, as in
+kubeadm 1.34 (RIG_CACHED_ZONE in rig.sh). Without an orderly stop, either server first waits for up
+to 67 seconds, to see whether the old cluster still writes to the vault.
 """
 
 import datetime

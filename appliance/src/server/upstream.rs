@@ -2,6 +2,9 @@
 //!
 //! It has the peer port, so the member's pages move to a port of their own. What it knows comes
 //! from its metrics and its member list, which need neither a quorum nor a login.
+//!
+//! If the member's process hangs, its etcd keeps serving, but the other members wait for an answer
+//! from the hung process.
 
 use super::{Answer, End, READ_TIMEOUT, Running, state_url};
 use crate::context::Context;

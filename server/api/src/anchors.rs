@@ -6,6 +6,8 @@
 //! - Go accepts a CA's certificate as a peer's own, and the extended key usage "any".
 //! - Go checks the dates and the uses of every issuer. The library takes a root as a name and a
 //!   key, and does not ask whether an intermediate may sign.
+//!
+//! Unlike Go, this module refuses a certificate whose extended key usage is present but empty.
 
 use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
 use tokio_rustls::rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs};

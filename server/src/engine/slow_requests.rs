@@ -7,6 +7,8 @@
 //!
 //! Unlike upstream, `apply request took too long` omits auth tokens and shows the client's error,
 //! and `request stats` has message sizes instead of counts and request text.
+//! Upstream's `failed to apply request` is not logged, because the client and the metrics get the
+//! error.
 
 mod text;
 
