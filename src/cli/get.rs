@@ -123,10 +123,8 @@ impl Printer {
 
     fn end(&mut self) -> std::io::Result<()> {
         if self.format == OutputFormat::Json {
-            let empty = json!({"header": {"revision": self.revision}});
             match self.count {
-                0 if super::json::is_requested() => super::json::set(empty),
-                0 => writeln!(self.out, "{empty}")?,
+                0 => super::json::set(json!({"header": {"revision": self.revision}})),
                 count => writeln!(self.out, "],\"count\":{count}}}")?,
             }
         }

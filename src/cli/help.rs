@@ -75,8 +75,9 @@ fn with_examples(command: Command, path: &str) -> Command {
 
 /// Parses the command line. For help or a wrong line, it prints that and ends the process.
 pub(crate) fn parse() -> Arguments {
-    let parsed = command().try_get_matches().and_then(|found| Arguments::from_arg_matches(&found));
-    parsed.unwrap_or_else(|error| {
+    let parsed = command().try_get_matches();
+    json::read_format(parsed.as_ref().ok());
+    parsed.and_then(|found| Arguments::from_arg_matches(&found)).unwrap_or_else(|error| {
         let error = hints::improve(error, &command());
         if error.use_stderr() {
             json::set_error(error.to_string().split("\n\n").next().unwrap_or_default().trim());
