@@ -1,7 +1,7 @@
 //! Switches authentication on for `run.rootPasswordFile`.
 
 use crate::settings::Settings;
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use holdfast_agent::config::EtcdConfig;
 use holdfast_agent::etcd::survey::connect;
 use holdfast_api::etcdserverpb::{
@@ -14,11 +14,9 @@ use std::path::Path;
 use zeroize::Zeroizing;
 
 fn read_password(file: &Path) -> anyhow::Result<Zeroizing<String>> {
-    let text = std::fs::read_to_string(file).map(Zeroizing::new);
-    let text = text.with_context(|| format!("cannot read {}", file.display()))?;
-    let password = text.trim_end_matches(['\r', '\n']);
+    let password = holdfast_agent::etcd::survey::read_password(file)?;
     ensure!(!password.is_empty(), "{} is empty", file.display());
-    Ok(Zeroizing::new(password.to_owned()))
+    Ok(password)
 }
 
 /// For the first member of a new cluster, which then takes no anonymous request.

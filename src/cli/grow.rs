@@ -4,6 +4,7 @@ use super::restore::member::TlsArguments;
 use super::runtime;
 use anyhow::{Context, bail};
 use clap::Args;
+use holdfast_agent::etcd::survey::{client_config, read_password};
 use holdfast_api::client::{ClientConfig, Pem, Tls};
 use holdfast_restore::grow::{
     self, AskOperator, GrowDeadlines, GrowRequest, MemberStart, NewMember,
@@ -94,9 +95,7 @@ impl EtcdArguments {
             bail!("--cert and --key need --cacert, which verifies the server's certificate");
         }
         if let (Some(user), Some(file)) = (&self.user, &self.password_file) {
-            let password = std::fs::read_to_string(file)
-                .with_context(|| format!("cannot read the password file {}", file.display()))?;
-            config = config.with_credentials(user, password.trim_end_matches(['\r', '\n']));
+            config = config.with_credentials(user, &read_password(file)?);
         }
         Ok(config)
     }
@@ -114,7 +113,7 @@ impl GrowArguments {
             None => super::access::default_config()?,
         };
         let config = config.context("give --endpoints with the client URL of a running member")?;
-        Ok(holdfast_agent::etcd::survey::client_config(&config.etcd)?)
+        Ok(client_config(&config.etcd)?)
     }
 }
 

@@ -10,7 +10,8 @@ use crate::etcd::member::{self, MemberStatus, Probe, Survey};
 use futures::future::join_all;
 use holdfast_api::client::{Client, ClientConfig, ClientError, Member, Pem, Tls};
 use holdfast_api::etcdserverpb::{MemberListRequest, StatusResponse};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use zeroize::Zeroizing;
 
 /// The largest message taken from a member, and so the largest piece of a stream. Upstream sends
 /// pieces of 32 KiB.
@@ -76,13 +77,18 @@ pub fn client_config(config: &EtcdConfig) -> Result<ClientConfig, ConnectError> 
         client = client.with_tls(tls);
     }
     if let (Some(user), Some(path)) = (&config.user, &config.password_file) {
-        let unreadable = |source| ConnectError::Password { path: path.clone(), source };
-        let bytes = crate::config::secret_file::read(path).map_err(unreadable)?;
-        let text =
-            str::from_utf8(&bytes).map_err(|error| unreadable(std::io::Error::other(error)))?;
-        client = client.with_credentials(user, text.trim_end_matches(['\r', '\n']));
+        client = client.with_credentials(user, &read_password(path)?);
     }
     Ok(client)
+}
+
+/// Reads a file or pipe with a password, which ends before its last line break.
+#[doc(hidden)]
+pub fn read_password(path: &Path) -> Result<Zeroizing<String>, ConnectError> {
+    let unreadable = |source| ConnectError::Password { path: path.to_owned(), source };
+    let bytes = crate::config::secret_file::read(path).map_err(unreadable)?;
+    let text = str::from_utf8(&bytes).map_err(|error| unreadable(std::io::Error::other(error)))?;
+    Ok(Zeroizing::new(text.trim_end_matches(['\r', '\n']).to_owned()))
 }
 
 /// Asks all members.
