@@ -199,7 +199,11 @@ pub async fn high_water(chain: &Chain, selected: &Selected) -> HighWater {
         tracing::warn!(%error, "cannot read the high-water mark of the revision log");
         None
     });
-    let mark = chain.head().high_water.unwrap_or_default();
+    let mut mark = chain.head().high_water.unwrap_or_default();
+    if Origin::of(chain) == Origin::File {
+        // The file was imported just now, but tells of the time when it was written.
+        mark.time_ms = chain.catalogue().latest().map_or(mark.time_ms, |file| file.taken_ms);
+    }
     HighWater {
         revision: last.map_or(0, |last| last.message.served_revision).max(mark.revision),
         ..mark

@@ -24,7 +24,6 @@ use crate::recover::decide::Way;
 use crate::recover::files::checks::Checks;
 use crate::recover::files::installation::Agent;
 use crate::recover::files::journal::{Journal, State, destination};
-use crate::recover::look::file;
 use crate::recover::look::lineages;
 use crate::recover::look::survey::{Node, Request};
 use crate::recover::machine::services::Services;
@@ -123,10 +122,7 @@ async fn bump_to(
     state: &StateReader,
     request: &Request,
 ) -> Result<Option<i64>, RecoverError> {
-    let mark = match request.is_of_file() {
-        true => file::high_water(&state.reader.facts(), None),
-        false => point::high_water(vault.chain(), selected).await,
-    };
+    let mark = point::high_water(vault.chain(), selected).await;
     let mark = (&mark, request.now_ms);
     Ok(BumpDecision::decide(BumpChoice::Auto, state.revision(), mark, true).map_err(failed)?.to)
 }
