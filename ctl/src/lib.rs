@@ -2,7 +2,7 @@
 //!
 //! [`ctl`] talks to a cluster, [`utl`] works on the files of a stopped member. Arguments,
 //! environment, output and exit codes are those of upstream's tools of version 3.6;
-//! `docs/reference/conformance.md` lists the differences and their reasons. Standard streams and
+//! `docs/reference/conformance.md` lists the differences. Standard streams and
 //! the environment are passed in as a [`Console`].
 //!
 //! What must hold: the exit code is 0 only if the command succeeded; no password or token is in any

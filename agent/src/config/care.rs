@@ -19,7 +19,7 @@ pub struct CareConfig {
     pub on_no_space: Option<bool>,
     /// The data directory of this machine's member.
     pub data_dir: Option<PathBuf>,
-    /// The quota of members that do not tell theirs.
+    /// The quota to assume for members that do not report one.
     pub quota: Option<Size>,
 }
 

@@ -82,8 +82,8 @@ pub(super) const FILE: &[Field] = &[
          snapshots.",
     ),
     section("controlPlane", CONTROL_PLANE, "").about(
-        "With this section, the agent stores the node's CAs, manifests and encryption keys. The \
-         vault's key is then worth the whole cluster.",
+        "With this section, the agent stores the node's CAs, manifests and encryption keys. \
+         Whoever has the vault's key can then take over the cluster.",
     ),
     section("retention", RETENTION, "").about(
         "A snapshot is kept if any rule of any node keeps it. Without this section, the agent \
@@ -140,7 +140,7 @@ const ETCD: &[Field] = &[
         .about("Time limit for receiving a snapshot, at most 4h."),
     value("stallTimeout", time, "1m").by_default().about("The longest pause within a snapshot."),
     value("wholeReading", time, "1d").by_default().about(
-        "How often the whole database is read although its changes are known. `0s` means \
+        "How often a backup reads the whole database, instead of only its changes. `0s` means \
          always.",
     ),
     value("hashTimeout", time, "10m")
@@ -195,7 +195,7 @@ const SCHEDULE: &[Field] = &[
         .about("The IANA time zone of all schedules. The default is UTC."),
     value("jitter", time, "10m")
         .by_default()
-        .about("Each machine delays its snapshots by a fixed part of this time."),
+        .about("Each machine delays its snapshots by up to this time."),
     value("retryAfter", time, "30s")
         .by_default()
         .about("The pause after a failed backup. It doubles with each failure."),
@@ -208,8 +208,8 @@ const REVISION_LOG: &[Field] = &[
         .about("The time between two uploads, and so about the RPO; 1s to 10m."),
     value("window", time, "1d").about(
         "How far back every revision can be restored: at most 400d, or 35d in a vault without \
-         packs. The longest window of any node holds. If no node has one, it is 1d, or a longer \
-         window that the vault records.",
+         packs. If nodes differ, the longest window applies. The default is 1d, unless the vault \
+         records a longer window.",
     ),
     value("spoolLimit", size, "2GiB")
         .by_default()
@@ -244,9 +244,9 @@ const PRUNE: &[Field] = &[
         .by_default()
         .about("With `false`, only `holdfast vault prune` deletes anything."),
     value("grace", time, "72h").about(
-        "The time between marking a file for deletion and deleting it, at least 1h. The longest \
-         time of any node holds. The default is 72h or, without `retention`, that of the other \
-         nodes.",
+        "The time between marking a file for deletion and deleting it, at least 1h. If nodes \
+         differ, the longest time applies. The default is 72h or, without `retention`, that of \
+         the other nodes.",
     ),
 ];
 
@@ -330,14 +330,14 @@ const SPOOL: &[Field] = &[
 const CARE: &[Field] = &[
     value("reclaim", crontab, "\"0 2 * * 0\"").about("A schedule. By default there is none."),
     value("onNoSpace", switch, "true").about(
-        "Also at the alarm NOSPACE, and at most hourly from 85 % of the quota. The default is \
-         false, but true under `holdfast run`.",
+        "Also reclaim at the alarm NOSPACE, and at most hourly when 85 % of the quota is used. \
+         The default is false, but true under `holdfast run`.",
     ),
     value("dataDir", text, "/var/lib/etcd").about(
         "The data directory of this machine's member, to check its free disk space. The default \
          comes from etcd's manifest or unit.",
     ),
-    value("quota", size, "8GiB").about("The quota of members that do not tell theirs."),
+    value("quota", size, "8GiB").about("The quota to assume for members that do not report one."),
 ];
 
 const RUN: &[Field] = &[
@@ -348,7 +348,7 @@ const RUN: &[Field] = &[
     value("recovery", recovery, "automatic")
         .by_default()
         .about("With `ask`, a lost quorum waits for `holdfast member recover`."),
-    value("maxAge", time, "1d").about("An older state of the vault is not restored unasked."),
+    value("maxAge", time, "1d").about("A backup older than this is not restored automatically."),
     value("rootPasswordFile", text, "root-password").about(
         "A new cluster begins with authentication on, and this password for `root`. In a running \
          cluster without authentication, the next member that starts switches it on.",
@@ -363,8 +363,9 @@ const RUN: &[Field] = &[
 
 const RESTORE_FROM: &[Field] = &[
     value("file", text, "snapshot.db").about("A snapshot file on the member with the lowest name."),
-    value("url", text, "s3://backups/production")
-        .about("Or another vault. It is only read, with the credentials of `vault.url`."),
+    value("url", text, "s3://backups/production").about(
+        "Another vault to restore from. It is only read, with the credentials of `vault.url`.",
+    ),
     value("encryptionConfig", text, "production.yaml")
         .about("Its key file. The default is `vault.encryptionConfig`."),
     value("clusterId", text, "production").about("The cluster, if that vault holds several."),

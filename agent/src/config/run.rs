@@ -12,7 +12,7 @@ pub struct RunConfig {
     pub installation: Option<String>,
     /// Whether a lost quorum is recovered without a person.
     pub recovery: Recovery,
-    /// An older state of the vault is not restored unasked.
+    /// A backup older than this is not restored automatically.
     #[serde(with = "holdfast_policies::duration::option")]
     pub max_age: Option<Duration>,
     /// The password with which authentication is switched on.

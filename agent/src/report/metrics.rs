@@ -181,7 +181,7 @@ impl Metrics {
             ("next_run_timestamp", "When the next backup is due", &self.next_run),
             (
                 "spool_waiting_timestamp",
-                "When the snapshot in the spool was taken; 0: none",
+                "When the snapshot that waits for upload was taken; 0: none waits",
                 &self.waiting,
             ),
         ];
@@ -210,7 +210,7 @@ impl Metrics {
                 "Fallback chains that only the recovery key opens",
                 &self.recovery_only_chains,
             ),
-            ("alarms", "Findings that an operator must look at", &self.alarms),
+            ("alarms", "Open alarms; `holdfast status` lists them", &self.alarms),
             (
                 "damaged_objects",
                 "Missing or damaged objects that the newest snapshot needs",
@@ -244,8 +244,8 @@ impl Metrics {
         registry.register_with_unit("round_step", help, Unit::Seconds, steps);
         registry.register("jobs_completed", "Completed jobs", self.completed.clone());
         registry.register("jobs_failed", "Failed jobs, by kind of failure", self.failures.clone());
-        let contested = "Records whose bytes changed although their revision did not, by the \
-            version that most members have";
+        let contested = "Records that differ from their backup at the same revision; the label \
+            says which version most members have";
         registry.register("contested_records", contested, self.contested.clone());
         registry.register("job_running", "1: this job is running", self.running.clone());
         registry.register("forgotten", "Snapshots that prunes removed", self.forgotten.clone());

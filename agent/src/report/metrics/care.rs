@@ -17,7 +17,7 @@ impl CareMetrics {
         let help =
             "What `holdfast doctor` finds in etcd; the severity is unknown, warning or urgent";
         registry.register("care_findings", help, metrics.findings.clone());
-        let help = "When this agent last examined etcd; 0: it leaves that to another";
+        let help = "When this agent last examined etcd; 0: another agent examines it";
         registry.register("care_timestamp_seconds", help, metrics.examined.clone());
         metrics
     }

@@ -19,7 +19,7 @@ impl LockMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
         let help = "When the first object lock under a kept snapshot ends; 0: an object has none";
         registry.register("object_lock_expiry_timestamp_seconds", help, self.expiry.clone());
-        let help = "When half of that lock's period is over; it should have been extended before";
+        let help = "When the extension of the earliest object lock is overdue";
         registry.register("object_lock_overdue_timestamp_seconds", help, self.overdue.clone());
     }
 

@@ -20,7 +20,7 @@ pub struct LogMetrics {
     pub spool_bytes: Count,
     /// Bytes of stored log objects.
     pub uploaded_bytes: Counter,
-    /// Gaps, events out of order, and failed audits.
+    /// Problems in the revision log, such as gaps or events out of order.
     pub incidents: Counter,
     /// Snapshots that were made from the log.
     pub snapshots: Counter,
@@ -35,22 +35,35 @@ impl LogMetrics {
         let gauges = [
             ("log_active", "1: this agent writes the revision log", &self.active),
             ("log_revision", "Newest revision that this agent stored in the log", &self.revision),
-            ("log_spool_bytes", "Log objects that wait for the store", &self.spool_bytes),
-            ("outages", "Parts of the log, replicas and locks that keep failing", &self.outages),
+            (
+                "log_spool_bytes",
+                "Bytes of the revision log that wait for upload",
+                &self.spool_bytes,
+            ),
+            (
+                "outages",
+                "Tasks that keep failing: writing the log, copying to a replica, or extending \
+                 locks",
+                &self.outages,
+            ),
         ];
         for (name, help, gauge) in gauges {
             registry.register(name, help, gauge.clone());
         }
         let counters = [
             ("log_uploaded_bytes", "Bytes of stored log objects", &self.uploaded_bytes),
-            ("log_incidents", "Gaps, events out of order, and failed audits", &self.incidents),
+            (
+                "log_incidents",
+                "Problems in the revision log, such as gaps or events out of order",
+                &self.incidents,
+            ),
             ("log_snapshots", "Snapshots that were made from the log", &self.snapshots),
         ];
         for (name, help, counter) in counters {
             registry.register(name, help, counter.clone());
         }
         self.shortfalls.register(registry);
-        let help = "This store has everything that etcd acknowledged until then";
+        let help = "The time up to which this store has every acknowledged write";
         registry.register(
             "store_recovery_point_timestamp_seconds",
             help,

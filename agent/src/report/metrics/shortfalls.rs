@@ -24,7 +24,8 @@ pub(crate) struct Shortfalls {
 
 impl Shortfalls {
     pub(super) fn register(&self, registry: &mut Registry) {
-        let help = "Promises of the policy that are not kept: window, replica or log_writer";
+        let help = "Ways in which the backups fall short of the configuration: window, replica \
+            or log_writer";
         registry.register("shortfalls", help, self.counts.clone());
     }
 
