@@ -503,7 +503,25 @@ class NewerReplica(Recovery):
         node.succeed(f"({CLIENT}; holdfast ctl get {LAST} | grep there)")
         # As the page says.
         node.succeed("sed -i '/^  replicas: /d; s|backups/prod|backups/second|' /etc/holdfast/agent.yaml")
-        expect(node.succeed("holdfast setup --credentials agent.env"), "The agent runs")
+        expect(node.succeed("holdfast setup --credentials agent.env"), "The agent runs", "names the vault's former address")
+
+
+class PlanOnOneScreen(Recovery):
+    """For one member, all up to the question fits on a terminal of 80 by 24."""
+
+    page, nodes, sections = "total-loss.md", 1, ()
+
+    def protect(self, site):
+        site.back_up(stores_files=True)
+
+    def end(self, site):
+        node = site.new_machine("cp1")
+        site.bring_keys()
+        recover = "holdfast recover --keys holdfast-recovery.yaml --credentials agent.env"
+        said = node.succeed(f"echo n | COLUMNS=80 script -qc '{recover}' /dev/null")
+        plan = said.split("Go on? [y/N]")[0].removeprefix("n").strip().splitlines()
+        expect(said, "Restore from the vault", "Go on? [y/N]")
+        assert sum(max(1, -(-len(line) // 80)) for line in plan) + 2 <= 24, said
 
 
 class OlderPassword(Recovery):

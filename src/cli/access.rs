@@ -113,6 +113,8 @@ pub(crate) struct VaultPlace {
     as_of: Option<Timestamp>,
     /// The key file, if that is a recovery sheet.
     sheet: Option<Sheet>,
+    /// Whether only that sheet has given the address.
+    pub(crate) is_named_by_sheet: bool,
     /// The fingerprint that the vault must have.
     pub(crate) fingerprint: Option<String>,
     /// Whether every object must be read under its own name, and not from a cache.
@@ -122,7 +124,7 @@ pub(crate) struct VaultPlace {
 impl VaultArguments {
     /// These options as flags again.
     pub(crate) fn flags(&self) -> Vec<String> {
-        let (keys, path) = (&self.keys, |it: &PathBuf| it.display().to_string());
+        let (keys, path) = (&self.keys, |path: &PathBuf| super::repeated_path(path));
         let flags = [
             ("--from", self.from.as_ref().map(|it| it.to_string_lossy().into_owned())),
             ("--as-of", self.as_of.map(|it| it.to_string())),
@@ -209,6 +211,7 @@ impl KeyArguments {
         files.exposures().for_each(|text| errln!("Warning: {text}"));
         let usual = vault.as_ref().map(|vault| vault.credentials.clone()).unwrap_or_default();
         let configured = config.as_ref().and_then(|config| config.vault.cluster_id.clone());
+        let is_named_by_sheet = naming.is_some();
         // The sheet's fingerprint is that of its own cluster.
         let naming = naming.filter(|_| self.cluster.is_none());
         let configured = configured.or_else(|| naming?.cluster.clone());
@@ -227,6 +230,7 @@ impl KeyArguments {
             is_drilled: false,
             fingerprint: naming.map(|sheet| sheet.fingerprint.clone()),
             sheet,
+            is_named_by_sheet,
             place,
             config,
             config_file: config_file.filter(|_| vault.is_some()),

@@ -170,7 +170,7 @@ impl EtcdctlArguments {
 
     /// The flags that were given, for another command, without a password.
     pub(super) fn flags(&self) -> Vec<String> {
-        let (common, text) = (&self.common, |path: &PathBuf| path.display().to_string());
+        let (common, text) = (&self.common, |path: &PathBuf| super::repeated_path(path));
         let name = |user: &String| user.split(':').next().map(str::to_owned);
         let mut flags = super::given_flags([
             ("--endpoints", Some(common.endpoints.join(",")).filter(|urls| !urls.is_empty())),

@@ -1,10 +1,11 @@
 //! `holdfast member`: looks at a member of `holdfast run`, and answers its questions.
 
-use super::point::parse_past_time;
+use super::point::{ahead_of_clock, parse_past_time, refuse_future};
 use super::store::Output;
 use anyhow::{bail, ensure};
 use clap::{Args, Subcommand};
 use holdfast_agent::Config;
+use holdfast_agent::vaults::VaultPlace;
 use holdfast_appliance::Source;
 use holdfast_appliance::commands::{Report, Request, ask};
 use holdfast_policies::moment::Moment;
@@ -101,8 +102,14 @@ pub(crate) fn run(command: &MemberCommand) -> anyhow::Result<ExitCode> {
         MemberCommand::Clean(config) => (config, Request::Clean),
         MemberCommand::ForgetVault(config) => (config, Request::ForgetVault),
     };
-    let directory = config.load()?.state_directory;
+    let Config { state_directory: directory, vault, .. } = config.load()?;
     super::runtime()?.block_on(async {
+        if let MemberCommand::Recover(arguments) = command
+            && let Some(time) = ahead_of_clock(arguments.time.as_ref())
+        {
+            let place = VaultPlace::configured(&vault, &super::access::connect())?;
+            refuse_future(Some(time), place.open(place.options()).await?.chain()).await?;
+        }
         let before: Report = ask(&directory, &Request::Status).await?;
         if let MemberCommand::Status { output, .. } = command {
             match output {

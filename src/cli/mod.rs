@@ -238,6 +238,13 @@ fn given_flags<const N: usize>(flags: [(&str, Option<String>); N]) -> Vec<String
         .collect()
 }
 
+/// A file's path for a command that is run later. A pipe is gone by then, so it gets a placeholder.
+fn repeated_path(path: &std::path::Path) -> String {
+    let is_descriptor =
+        ["/dev/fd", "/dev/stdin", "/proc/self"].iter().any(|own| path.starts_with(own));
+    if is_descriptor { "FILE".to_owned() } else { path.display().to_string() }
+}
+
 /// A duration such as `90s`, or a plain number of units that have `SECONDS` each.
 fn duration_or_number<const SECONDS: u64>(text: &str) -> anyhow::Result<std::time::Duration> {
     Ok(match text.parse::<u64>() {
@@ -260,6 +267,13 @@ mod tests {
     #[test]
     fn command_line_definition_is_valid() {
         help::command().debug_assert();
+    }
+
+    #[test]
+    fn a_later_command_does_not_name_a_pipe() {
+        let paths = ["/dev/fd/63", "/dev/stdin", "/proc/self/fd/11", "/dev/shm/keys.yaml"];
+        let repeated = paths.map(|path| repeated_path(path.as_ref()));
+        assert_eq!(repeated, ["FILE", "FILE", "FILE", "/dev/shm/keys.yaml"]);
     }
 
     #[test]

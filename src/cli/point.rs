@@ -198,22 +198,30 @@ impl PointArguments {
     }
 }
 
+/// The time, if this machine's clock has not reached it.
+pub(super) fn ahead_of_clock(time: Option<&Moment>) -> Option<&Moment> {
+    time.filter(|time| is_after(time, super::now_ms()))
+}
+
+fn is_after(time: &Moment, other_ms: i64) -> bool {
+    time.timestamp().as_millisecond() > other_ms.saturating_add(CLOCK_TOLERANCE_MS)
+}
+
+/// When the cluster had the newest state that the vault can restore.
+pub(super) async fn newest_state_ms(chain: &Chain) -> anyhow::Result<Option<i64>> {
+    Ok(Restorable::of(chain, Scope::Newest).await?.recovery_point().map(|newest| newest.time_ms))
+}
+
 /// Fails for a time that neither this machine nor the vault has reached. It was probably read off
 /// a clock in another zone, and would select the state after the accident.
 pub(super) async fn refuse_future(time: Option<&Moment>, chain: &Chain) -> anyhow::Result<()> {
-    let now = jiff::Zoned::now();
-    let is_after = |time: &Moment, ms: i64| {
-        time.timestamp().as_millisecond() > ms.saturating_add(CLOCK_TOLERANCE_MS)
-    };
-    let known_ms = now.timestamp().as_millisecond().max(chain.head().time_ms);
-    let Some(time) = time.filter(|time| is_after(time, known_ms)) else { return Ok(()) };
-    let newest = Restorable::of(chain, Scope::Newest).await?.recovery_point();
+    let Some(time) = ahead_of_clock(time) else { return Ok(()) };
     ensure!(
-        newest.is_some_and(|newest| !is_after(time, newest.time_ms)),
+        newest_state_ms(chain).await?.is_some_and(|newest_ms| !is_after(time, newest_ms)),
         "that time is in the future, so nothing was changed. You gave {time}, but this machine has \
          {}, and the vault has nothing as late. Add your time zone, as in \"15:00 +01:00\", or leave \
          the time out for the newest state",
-        now.strftime("%Y-%m-%d %H:%M:%S %:z (%Z)")
+        jiff::Zoned::now().strftime("%Y-%m-%d %H:%M:%S %:z (%Z)")
     );
     Ok(())
 }

@@ -154,13 +154,16 @@ class Site:
             self.configure_agent(node, stores_files)
         self.keys = self.first.succeed("cat /etc/holdfast/encryption.yaml") + "\n"
         load = "set -a; . /etc/holdfast/agent.env; set +a"
-        return self.first.succeed(f"(set -e; {load}; holdfast vault init --name prod {' '.join(init)}; holdfast agent --once)")
+        said = self.first.succeed(f"(set -e; {load}; holdfast vault init --name prod {' '.join(init)}; holdfast agent --once)")
+        fingerprint = re.search(r"(?m)^ +fingerprint +(\S+)", said)[1]
+        self.sheet = f"# Vault s3://backups/prod\n# Fingerprint {fingerprint}\n{self.keys}"
+        return said
 
     def set_up(self):
         """Runs `holdfast setup` on each node, as the recovery sheet of the first one says."""
         self.first.put("/root/agent.env", STORE)
         self.first.succeed("holdfast setup s3://backups/prod --credentials agent.env")
-        self.keys = self.first.succeed("cat holdfast-recovery.yaml") + "\n"
+        self.keys = self.sheet = self.first.succeed("cat holdfast-recovery.yaml") + "\n"
         further = re.search(r"(?m)^# +(holdfast setup .*)", self.keys)[1]
         for node in list(self.nodes.values())[1:]:
             node.put("/root/agent.env", STORE)
@@ -171,6 +174,7 @@ class Site:
         """Gives each node what the operator has kept off the cluster."""
         for node in self.nodes.values():
             node.put("/root/keys.yaml", self.keys)
+            node.put("/root/holdfast-recovery.yaml", self.sheet)
             node.put("/root/agent.env", STORE)
 
     def stop_etcd(self, *names):

@@ -89,9 +89,14 @@ fn every_page_that_the_product_names_exists() {
 
 #[test]
 fn the_manual_stays_short() {
-    let mut pages = Vec::new();
-    find(&crate::source::repository().join("docs"), &["md"], &mut pages);
-    let count = |page| fs::read_to_string(page).unwrap().split_whitespace().count();
-    let words: usize = pages.iter().map(count).sum();
+    let words_in = |folder| {
+        let mut pages = Vec::new();
+        find(&crate::source::repository().join(folder), &["md"], &mut pages);
+        let count = |page| fs::read_to_string(page).unwrap().split_whitespace().count();
+        pages.iter().map(count).sum::<usize>()
+    };
+    let words = words_in("docs/guide") + words_in("docs/runbooks");
+    assert!(words <= 20_000, "{words} words: move rare cases to docs/reference");
+    let words = words_in("docs");
     assert!(words <= 56_000, "{words} words: leave out what no reader would act on");
 }

@@ -50,8 +50,9 @@ pub struct Workspace {
 pub enum SwapError {
     /// A server has the database open.
     #[error(
-        "etcd is running on {0} (its database is locked): stop it first, as with `systemctl stop \
-         etcd`. If kubelet runs it, move its manifest out of /etc/kubernetes/manifests"
+        "etcd is running on the data directory. It has locked the database in {0}: stop it first, \
+         as with `systemctl stop etcd`. If kubelet runs it, move its manifest out of \
+         /etc/kubernetes/manifests"
     )]
     Running(PathBuf),
     /// Another restore is running.

@@ -1,8 +1,11 @@
 //! The member that a restore creates, from the flags. What no flag gives comes from the manifest of
 //! this machine's etcd, or else from the members that the snapshot records.
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use clap::Args;
+use holdfast_core::bootstrap::read_cluster_buckets;
+use holdfast_core::buckets::MEMBERS;
+use holdfast_core::membership::Member as Stored;
 use holdfast_restore::node::{EtcdManifest, Node};
 use holdfast_restore::note::Note;
 use holdfast_restore::start::{Certificate, TlsFiles};
@@ -160,6 +163,9 @@ impl MemberArguments {
         let old = old.filter(|_| self.peer_urls.is_empty());
         let peer_urls = list(old.map_or(&self.peer_urls, |old| &old.peer_urls).clone());
         let peer_urls = text("--peer-url", peer_urls, manifest_urls);
+        if let Some((old, data_dir)) = old.zip(self.data_dir.as_deref()) {
+            check_known(old, data_dir)?;
+        }
         if !missing.is_empty() {
             if recorded.len() > 1 && self.name.is_none() {
                 let names = Vec::from_iter(recorded.iter().map(|member| member.name.as_str()));
@@ -199,6 +205,24 @@ impl MemberArguments {
             from_manifest,
         })
     }
+}
+
+/// Fails if the data directory has a cluster in which no member has the recorded peer URL. Then the
+/// directory or the backup is the wrong one, or the member has moved. Damaged data tells nothing.
+fn check_known(recorded: &Recorded, data_dir: &Path) -> anyhow::Result<()> {
+    let Ok(present) = read_cluster_buckets(&data_dir.join("member/snap/db")) else { return Ok(()) };
+    let members = present.buckets.entries(MEMBERS).flat_map(|(_, json)| Stored::from_json(json));
+    let urls = Vec::from_iter(members.flat_map(|member| member.peer_urls));
+    ensure!(
+        urls.is_empty() || recorded.peer_urls.iter().any(|url| urls.contains(url)),
+        "the data directory belongs to another cluster, or its member has moved. The snapshot's \
+         member is at {}, but {} knows only {}. Check the directory and the vault. To replace that \
+         data, give --name and --peer-url",
+        recorded.peer_urls.join(", ").escape_debug(),
+        data_dir.display(),
+        urls.join(", ").escape_debug()
+    );
+    Ok(())
 }
 
 /// The certificates that the manifest names, or else kubeadm's.

@@ -3,6 +3,7 @@
 
 use anyhow::{Context, ensure};
 use holdfast_agent::Config;
+use holdfast_agent::vaults::sheet::Sheet;
 use holdfast_restore::control_plane::files::{Disk, Files, absolute, private_file};
 use holdfast_restore::plan::shell_line;
 use holdfast_restore::recover::journal;
@@ -47,6 +48,13 @@ pub(super) fn write(
     }
     let is_current = disk.text(path).is_some_and(|it| it.contains(&print) && it.ends_with(&*keys));
     ensure!(is_current, "{path} is not the sheet of this vault and its keys: give another --sheet");
+    if let Some(sheet) = Sheet::read(Path::new(path)).filter(|sheet| sheet.address != address) {
+        return Ok(format!(
+            "WARNING: the recovery sheet {path} names the vault's former address, {}. Run this again \
+             with --sheet NEW-FILE, and replace every copy of the old sheet.",
+            sheet.address
+        ));
+    }
     Ok(format!(
         "The recovery sheet is {path}. It has the key, without which nothing can be restored.\n\
          MOVE IT OFF THE CLUSTER, and keep credentials of the store with it.\n{facts}"
