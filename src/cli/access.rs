@@ -13,8 +13,9 @@ use holdfast_agent::report::notes;
 use holdfast_agent::vaults::sheet::Sheet;
 use holdfast_agent::vaults::{self, ConnectKms, KeyFiles};
 use holdfast_policies::moment::{Direction, Moment, MomentError};
+use holdfast_restore::plan::shell_line;
+use holdfast_restore::text;
 use holdfast_vault::hidden::LogSearch;
-use holdfast_vault::init::VaultOptions;
 use holdfast_vault::keys::Sealing;
 use holdfast_vault::relief::{Relief, reliefs};
 use holdfast_vault::store::{Address, locate};
@@ -27,6 +28,9 @@ use std::sync::Arc;
 
 /// Default path of the agent's configuration.
 pub(crate) const DEFAULT_CONFIG: &str = holdfast_restore::recover::installation::AGENT_CONFIG;
+
+/// From this age of its newest state, a vault that only a sheet names may have been replaced.
+const OUTDATED_AFTER_MS: i64 = 24 * 3_600_000;
 
 /// Heading of these options in the help.
 pub(super) const VAULT: &str = "Vault and keys";
@@ -114,7 +118,7 @@ pub(crate) struct VaultPlace {
     /// The key file, if that is a recovery sheet.
     sheet: Option<Sheet>,
     /// Whether only that sheet has given the address.
-    pub(crate) is_named_by_sheet: bool,
+    is_named_by_sheet: bool,
     /// The fingerprint that the vault must have.
     pub(crate) fingerprint: Option<String>,
     /// Whether every object must be read under its own name, and not from a cache.
@@ -188,6 +192,12 @@ impl KeyArguments {
             }
             (Some(given), None) => given,
             (None, Some(configured)) => configured?,
+            (None, None) if self.keys.is_some() => bail!(
+                "no vault was named: give its address (--from s3://bucket/prefix or file:///path; \
+                 for `vault init` as its first argument). The key file does not supply it: a \
+                 recovery sheet has the lines `# Vault ADDRESS` and `# Fingerprint TEXT`, each \
+                 with one word after the name. {DEFAULT_CONFIG} does not exist"
+            ),
             (None, None) => bail!(
                 "no vault was named and {DEFAULT_CONFIG} does not exist: give the vault's address (--from \
                  s3://bucket/prefix or file:///path; for `vault init` as its first argument), \
@@ -268,7 +278,39 @@ pub(crate) fn connect() -> ConnectKms {
 impl VaultPlace {
     /// Opens the vault.
     pub(crate) async fn open(&self) -> anyhow::Result<Vault> {
-        self.open_with(|_| {}).await
+        let vault = self.open_vault().await?;
+        // A command that only reads may be looking for the damage that this fails on.
+        if let Ok(Some(doubt)) = self.doubt_of_sheet(&vault).await {
+            errln!("WARNING: {doubt}");
+        }
+        Ok(vault)
+    }
+
+    /// Opens the vault for a command that puts its data into a cluster or a file.
+    pub(crate) async fn open_to_restore(&self) -> anyhow::Result<Vault> {
+        let vault = self.open_vault().await?;
+        self.doubt_of_sheet(&vault).await?.map_or(Ok(vault), |doubt| Err(anyhow!(doubt)))
+    }
+
+    /// A vault that was moved keeps its fingerprint at both addresses, and an old sheet names the
+    /// one that gets no more backups. Only a person can tell that from a cluster that is long down.
+    async fn doubt_of_sheet(&self, vault: &Vault) -> anyhow::Result<Option<String>> {
+        if !self.is_named_by_sheet || self.is_past() {
+            return Ok(None);
+        }
+        let newest_ms = super::point::newest_state_ms(vault.chain()).await?;
+        let age_ms = newest_ms.map(|newest_ms| super::now_ms().saturating_sub(newest_ms));
+        let address = Some(vault.store().address().to_owned());
+        let flags = [("--from", address), ("--cluster", self.place.cluster.clone())];
+        Ok(age_ms.filter(|age_ms| *age_ms >= OUTDATED_AFTER_MS).map(|age_ms| {
+            format!(
+                "the vault that the recovery sheet names has had no backup for {}, so the sheet \
+                 may be outdated. If the vault was moved or replaced, give its new address with \
+                 --from. If this is the right vault, add {}",
+                text::span(age_ms),
+                shell_line(&super::given_flags(flags))
+            )
+        }))
     }
 
     /// Whether the bucket is read as it was earlier.
@@ -341,14 +383,10 @@ impl VaultPlace {
         )
     }
 
-    /// Opens the vault with changed options.
-    pub(crate) async fn open_with(
-        &self,
-        configure: impl FnOnce(&mut VaultOptions),
-    ) -> anyhow::Result<Vault> {
+    /// Opens the vault, and prints what is wrong with it.
+    async fn open_vault(&self) -> anyhow::Result<Vault> {
         let mut options = self.place.options();
         options.fingerprint.clone_from(&self.fingerprint);
-        configure(&mut options);
         let mut store = self.place.store(false).map_err(|error| self.with_source(error.into()))?;
         if let Some(time) = self.as_of {
             store = store.as_of(time.as_millisecond()).await?;

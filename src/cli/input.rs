@@ -38,26 +38,42 @@ pub(crate) struct Backup {
     pub(crate) has_checksum: bool,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Read,
+    Restore,
+    Drill,
+}
+
 impl InputArguments {
     /// Opens the vault, or imports the file.
     pub(crate) async fn open(&self) -> anyhow::Result<Backup> {
-        self.open_in(&std::env::temp_dir(), false).await
+        self.open_in(&std::env::temp_dir(), Purpose::Read).await
+    }
+
+    /// The same for a command that puts the data into a cluster or a file.
+    pub(crate) async fn open_to_restore(&self) -> anyhow::Result<Backup> {
+        self.open_in(&std::env::temp_dir(), Purpose::Restore).await
     }
 
     /// The same for a drill, with the temporary files in `directory`.
     pub(crate) async fn open_for_drill(&self, directory: &Path) -> anyhow::Result<Backup> {
-        self.open_in(directory, true).await
+        self.open_in(directory, Purpose::Drill).await
     }
 
-    async fn open_in(&self, directory: &Path, is_drilled: bool) -> anyhow::Result<Backup> {
+    async fn open_in(&self, directory: &Path, purpose: Purpose) -> anyhow::Result<Backup> {
         if let Some(Import { vault, has_checksum, .. }) =
             self.file.import(&self.vault, directory).await?
         {
             return Ok(Backup { vault, place: None, has_checksum });
         }
         let mut place = self.vault.resolve()?;
-        place.is_drilled = is_drilled;
-        Ok(Backup { vault: place.open().await?, place: Some(place), has_checksum: true })
+        place.is_drilled = purpose == Purpose::Drill;
+        let vault = match purpose {
+            Purpose::Restore => place.open_to_restore().await?,
+            Purpose::Read | Purpose::Drill => place.open().await?,
+        };
+        Ok(Backup { vault, place: Some(place), has_checksum: true })
     }
 
     /// The flags that name the same backup in another command.

@@ -10,7 +10,7 @@ mod serve;
 mod undelete;
 
 use super::access::connect;
-use super::input::InputArguments;
+use super::input::{Backup, InputArguments};
 use super::progress::Progress;
 use super::{given_flags, runtime};
 use anyhow::ensure;
@@ -101,8 +101,19 @@ struct Source {
 
 impl SourceArguments {
     async fn open(&self) -> anyhow::Result<Source> {
+        self.decoding(self.backup.open()).await
+    }
+
+    async fn open_to_restore(&self) -> anyhow::Result<Source> {
+        self.decoding(self.backup.open_to_restore()).await
+    }
+
+    async fn decoding(
+        &self,
+        backup: impl Future<Output = anyhow::Result<Backup>>,
+    ) -> anyhow::Result<Source> {
         let given = self.encryption_config.as_deref().map(|path| keys::from_file(path, &connect()));
-        let (given, vault) = (given.transpose()?, self.backup.open().await?.vault);
+        let (given, vault) = (given.transpose()?, backup.await?.vault);
         let keyring = given.unwrap_or_else(|| keys::from_vault(vault.chain(), &connect())).into();
         let layout = self.etcd_prefix.as_deref().map(Layout::with_prefix).unwrap_or_default();
         Ok(Source { vault, reader: Reader { layout, keyring } })
@@ -110,7 +121,7 @@ impl SourceArguments {
 
     /// The flags that name the same in another command.
     fn flags(&self) -> Vec<String> {
-        let file = self.encryption_config.as_ref().map(|it| it.display().to_string());
+        let file = self.encryption_config.as_deref().map(super::repeated_path);
         let own = [("--encryption-config", file), ("--etcd-prefix", self.etcd_prefix.clone())];
         [self.backup.flags(), given_flags(own)].concat()
     }

@@ -106,7 +106,7 @@ pub(crate) fn run(arguments: &RevertArguments) -> anyhow::Result<ExitCode> {
     }
     runtime()?.block_on(async {
         let place = arguments.vault.resolve()?;
-        let mut vault = place.open().await?;
+        let mut vault = place.open_to_restore().await?;
         let connection = Connection::open(arguments, &place, &vault).await?;
         let range = KeyRange { key, is_prefix: arguments.prefix };
         let run = Run::plan(arguments, connection, &mut vault, range).await?;

@@ -4,17 +4,12 @@ use super::access::{VaultArguments, VaultPlace};
 use super::input::FileArgument;
 use super::newer::Chosen;
 use super::now_ms;
-use super::point::{PointArguments, newest_state_ms};
-use anyhow::ensure;
+use super::point::PointArguments;
 use clap::Args;
-use holdfast_restore::plan::shell_line;
 use holdfast_restore::text;
 use holdfast_vault::Vault;
 use holdfast_vault::chain::{Chain, ChainError, Witness};
 use holdfast_vault::hidden::LogSearch;
-
-/// From this age of its newest state, the vault that only a sheet names may have been replaced.
-const ABANDONED_AFTER_MS: i64 = 24 * 3_600_000;
 
 /// The options that name a vault and a state in it.
 #[derive(Args)]
@@ -49,10 +44,7 @@ impl SourceArguments {
     pub(super) async fn open(&self) -> anyhow::Result<(VaultPlace, Vault)> {
         let mut place = self.vault.resolve()?;
         place.fingerprint = self.fingerprint.clone().or(place.fingerprint);
-        let vault = place.open().await?;
-        if place.is_named_by_sheet && !place.is_past() {
-            refuse_abandoned(&vault).await?;
-        }
+        let vault = place.open_to_restore().await?;
         if self.verbose || place.fingerprint.is_some() {
             explain_fingerprint(&vault, place.fingerprint.as_deref());
         }
@@ -81,22 +73,6 @@ impl SourceArguments {
             self.fingerprint.iter().flat_map(|it| ["--fingerprint".into(), it.clone()]);
         self.vault.flags().into_iter().chain(fingerprint).collect()
     }
-}
-
-/// A vault that was moved keeps its fingerprint at both addresses, and an old sheet names the one
-/// that gets no more backups. Only a person can tell that from a cluster that has long been down.
-async fn refuse_abandoned(vault: &Vault) -> anyhow::Result<()> {
-    let Some(newest_ms) = newest_state_ms(vault.chain()).await? else { return Ok(()) };
-    let (age_ms, address) = (now_ms().saturating_sub(newest_ms), vault.store().address());
-    ensure!(
-        age_ms < ABANDONED_AFTER_MS,
-        "the vault that the recovery sheet names has had no backup for {}, so the sheet may be \
-         outdated. If the vault was moved or replaced, give its new address with --from. To \
-         restore from this one, add {}",
-        text::span(age_ms),
-        shell_line(&["--from".to_owned(), address.to_owned()])
-    );
-    Ok(())
 }
 
 /// A commit that the vault must contain.

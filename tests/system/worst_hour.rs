@@ -119,18 +119,28 @@ async fn grow_and_join_take_what_is_recorded_and_refuse_a_client_address() {
 #[tokio::test]
 #[ignore = "needs faketime"]
 async fn a_sheet_alone_does_not_restore_from_a_vault_without_recent_backups() {
-    let (_etcd, mut site) = backed_up().await;
+    let (etcd, mut site) = backed_up().await;
     let sheet = write_sheet(&site, &fingerprint(&site).await);
     let data_dir = site.path("new").display().to_string();
-    let plan = ["restore", "--data-dir", &data_dir, "--dry-run", "--keys", &sheet];
-    for (hours, is_trusted) in [(23, true), (25, false)] {
+    let plan = ["restore", "--data-dir", &data_dir, "--dry-run"];
+    let (file, endpoint) = (site.path("s.db").display().to_string(), etcd.endpoint());
+    let export = ["vault", "export", "--to", &file];
+    let revert = ["revert", "/key", "--snapshot", "latest", "--yes", "--endpoints", &endpoint];
+    for (hours, line, succeeds) in [
+        (23, &plan[..], true),
+        (25, &plan, false),
+        (25, &export, false),
+        (25, &revert, false),
+        (25, &["snapshots"], true),
+    ] {
         shift_clock(&mut site, hours * 3600, StoreClock::Shifted);
-        let output = site.command(&plan).env_remove("HOLDFAST_CONFIG").output().unwrap();
+        let mut command = site.command(&[line, &["--keys", &sheet]].concat());
+        let output = command.env_remove("HOLDFAST_CONFIG").output().unwrap();
         let told = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.success(), is_trusted, "{told}");
-        assert_eq!(told.contains("the sheet may be outdated"), !is_trusted, "{told}");
+        assert_eq!(output.status.success(), succeeds, "{told}");
+        assert_eq!(told.contains("the sheet may be outdated"), hours > 24, "{told}");
     }
-    site.succeed(&[&plan[..], &["--from", site.url()]].concat()).await;
+    site.succeed(&[&plan[..], &["--keys", &sheet, "--from", site.url()]].concat()).await;
 }
 
 async fn fingerprint(site: &Site) -> String {
@@ -168,6 +178,16 @@ async fn a_sheet_supplies_the_address_and_its_fingerprint_is_checked() {
         let named = site.succeed(&["snapshots", "--from", site.url(), "--keys", &sheet]).await;
         assert_eq!(named.err.contains("not the cluster of the recovery sheet"), !opens);
     }
+}
+
+#[tokio::test]
+async fn a_failure_after_a_list_of_objects_adds_no_second_document() {
+    let (etcd, site) = backed_up().await;
+    write(&etcd.client(), [put("/registry/namespaces/a", "k8s\0damaged", 0)]).await;
+    site.back_up().await;
+    let output = site.run(&site.on_vault(&["kube", "get", "ns", "-o", "json"])).await;
+    let list: Value = serde_json::from_str(&output.out).expect(&output.out);
+    assert!(!output.succeeded && list["kind"] == "List", "{list}");
 }
 
 #[tokio::test]

@@ -95,6 +95,7 @@ pub(super) async fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
     }
     if count > 0 || !is_single {
         written(printer.finish())?;
+        crate::cli::json::mark_streamed();
     }
     problems.finish()?;
     let missing = targets.iter().filter_map(|it| it.place()).filter(|it| state.get(it).is_none());

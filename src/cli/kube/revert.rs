@@ -155,7 +155,7 @@ impl RevertArguments {
 
 pub(super) async fn run(arguments: &RevertArguments) -> anyhow::Result<ExitCode> {
     let selection = Selection::parse(&arguments.object, Some(arguments.namespace.clone()))?;
-    let (client, source) = (arguments.cluster.client()?, arguments.source.open().await?);
+    let (client, source) = (arguments.cluster.client()?, arguments.source.open_to_restore().await?);
     let targets = source.targets(&selection).await?;
     let target = targets.first().filter(|_| targets.len() == 1);
     let named = target.and_then(|target| Some((&*target.resource, target.place()?)));

@@ -170,7 +170,7 @@ impl UndeleteArguments {
 
 pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCode> {
     let selection = arguments.selection()?;
-    let (client, source) = (arguments.cluster.client()?, arguments.source.open().await?);
+    let (client, source) = (arguments.cluster.client()?, arguments.source.open_to_restore().await?);
     let (chain, reader) = (source.vault.chain(), &source.reader);
     let points = Points::find(chain).await?;
     let search = Search {

@@ -51,7 +51,7 @@ pub(super) async fn export(arguments: &ExportArguments) -> anyhow::Result<ExitCo
             Some(opened.with_context(|| format!("cannot write to {}", path.display()))?)
         }
     };
-    let Backup { mut vault, place, .. } = arguments.backup.open().await?;
+    let Backup { mut vault, place, .. } = arguments.backup.open_to_restore().await?;
     let Chosen { selected, objections } =
         Chosen::select((&vault, place.as_ref()), &arguments.which).await?;
     let state = StateReader::open(&mut vault, &selected).await?;
