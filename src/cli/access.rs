@@ -168,6 +168,26 @@ impl VaultArguments {
 }
 
 impl KeyArguments {
+    /// The key files that the options name, or else the configuration.
+    fn key_files(&self, vault: Option<&VaultConfig>) -> KeyFiles {
+        let mut files = vault.map(vaults::key_files).unwrap_or_default();
+        if self.unsealed {
+            files.sealing = Sealing::None;
+        }
+        if let Some(missing) = files.encryption_config.take_if(|configured| {
+            self.recovery_key_file.is_some() && self.keys.is_none() && !configured.exists()
+        }) {
+            errln!("{} does not exist: using only the recovery key.", missing.display());
+        }
+        let files = KeyFiles {
+            encryption_config: self.keys.clone().or(files.encryption_config.take()),
+            recovery_key: self.recovery_key_file.clone(),
+            ..files
+        };
+        files.exposures().for_each(|text| errln!("Warning: {text}"));
+        files
+    }
+
     /// Finds the vault and reads its keys. `url` takes precedence over the configuration's address.
     pub(crate) fn resolve(&self, url: Option<&OsStr>) -> anyhow::Result<VaultPlace> {
         let has_keys = self.keys.is_some() || self.recovery_key_file.is_some() || self.unsealed;
@@ -204,21 +224,7 @@ impl KeyArguments {
                  --keys with its recovery sheet, or --config with the agent's configuration"
             ),
         };
-        let mut files = vault.as_ref().map(vaults::key_files).unwrap_or_default();
-        if self.unsealed {
-            files.sealing = Sealing::None;
-        }
-        if let Some(missing) = files.encryption_config.take_if(|configured| {
-            self.recovery_key_file.is_some() && self.keys.is_none() && !configured.exists()
-        }) {
-            errln!("{} does not exist: using only the recovery key.", missing.display());
-        }
-        let files = KeyFiles {
-            encryption_config: self.keys.clone().or(files.encryption_config.take()),
-            recovery_key: self.recovery_key_file.clone(),
-            ..files
-        };
-        files.exposures().for_each(|text| errln!("Warning: {text}"));
+        let files = self.key_files(vault.as_ref());
         let usual = vault.as_ref().map(|vault| vault.credentials.clone()).unwrap_or_default();
         let configured = config.as_ref().and_then(|config| config.vault.cluster_id.clone());
         let is_named_by_sheet = naming.is_some();

@@ -188,13 +188,8 @@ impl MemberArguments {
             urls => urls.to_vec(),
         };
         let peer_urls: Vec<String> = peer_urls.split(',').map(str::to_owned).collect();
-        let other_directory =
-            found.as_ref().filter(|_| manifest.is_none()).and_then(other_directory);
-        let warnings = other_directory
-            .into_iter()
-            .chain(peer_urls.iter().filter_map(|url| foreign_address(url)));
         Ok(Member {
-            warnings: warnings.map(Note::warning).collect(),
+            warnings: warnings(found.as_ref().filter(|_| manifest.is_none()), &peer_urls),
             data_dir: data_dir.unwrap_or_default(),
             wal_dir,
             name,
@@ -230,6 +225,12 @@ fn known_tls(manifest: Option<&EtcdManifest>, node: &Node) -> TlsFiles {
     let (named, kubeadm) =
         (manifest.map(|manifest| manifest.tls()).unwrap_or_default(), node.tls());
     TlsFiles { client: named.client.or(kubeadm.client), peer: named.peer.or(kubeadm.peer) }
+}
+
+/// Why etcd may not start. `unused`: this machine's manifest, if it is for another directory.
+fn warnings(unused: Option<&EtcdManifest>, peer_urls: &[String]) -> Vec<Note> {
+    let foreign = peer_urls.iter().filter_map(|url| foreign_address(url));
+    unused.and_then(other_directory).into_iter().chain(foreign).map(Note::warning).collect()
 }
 
 fn other_directory(manifest: &EtcdManifest) -> Option<String> {
