@@ -1,5 +1,7 @@
 //! Keeps the object locks of each store from ending: after each commit, for each log object, and by
-//! a timer. It works beside the rounds, so a failure is an alarm and fails no backup.
+//! a timer. It works beside the rounds, so a failure is an alarm and fails no backup. The
+//! keys tell what to lock, so an agent that starts while the KMS is down extends no locks until the
+//! KMS returns.
 
 use crate::context::Context;
 use crate::log::{LogLink, Role};
