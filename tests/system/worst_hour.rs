@@ -117,6 +117,28 @@ async fn grow_and_join_take_what_is_recorded_and_refuse_a_client_address() {
 }
 
 #[tokio::test]
+async fn a_password_file_from_windows_works_or_is_named_as_the_cause() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    seed::authentication(&etcd.client()).await.unwrap();
+    let (file, endpoint) = (site.path("password").display().to_string(), etcd.endpoint());
+    let grow = ["grow", "--dry-run", "--add", "b=http://127.0.0.1:1", "--endpoints", &endpoint];
+    let grow = [&grow[..], &["--user", "root", "--password-file", &file]].concat();
+    let marked = format!("\u{feff}{}\r\n", seed::ROOT.1);
+    let utf16 = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes));
+    std::fs::write(&file, &utf16).unwrap();
+    site.succeed(&grow).await;
+    for (saved, cause) in [
+        (marked.as_bytes(), "byte-order mark"),
+        (&utf16[2..], "zero bytes"),
+        (b"caf\xe9\n", "Latin-1"),
+    ] {
+        std::fs::write(&file, saved).unwrap();
+        let told = site.refuse(&grow).await;
+        assert!(told.contains(cause) && !told.contains(seed::ROOT.1), "{told}");
+    }
+}
+
+#[tokio::test]
 #[ignore = "needs faketime"]
 async fn a_sheet_alone_does_not_restore_from_a_vault_without_recent_backups() {
     let (etcd, mut site) = backed_up().await;
