@@ -276,6 +276,50 @@ def old_majority_beside_a_sound_member() -> None:
             wait_for("a write", lambda: old[0].call("kv/put", key=b"apart"))
             sound.start()
             sound.says("to compare its data with the vault")
+
+        def is_asking() -> bool:
+            # If one of the old members stops first, the other one cannot compare its data.
+            if "If none comes" in sound.state():
+                sound.command("member", "recover")
+            return "another history" in sound.state()
+
+        wait_for("the question", is_asking)
+        assert not sound.is_ready()
+        sound.must("member", "recover", "--survivor")
+        all_ready(sound, *old)
+        assert all(keys <= member.keys() and "apart" not in member.keys() for member in old)
+
+
+def old_member_that_prevents_an_election() -> None:
+    """It has the later term, so the sound member can neither lead it nor follow it."""
+    cluster, (sound, *old), keys = copied(3)
+
+    def term(member: Member) -> int:
+        terms: list[int] = []
+
+        def read() -> bool:
+            terms.append(int((member.call("maintenance/status") or {}).get("raftTerm", 0)))
+            return terms[-1] > 0
+
+        wait_for("its term", read)
+        return terms[-1]
+
+    with cluster.writing:
+        last = term(sound)
+        stop(sound)
+        set_back(*old)
+        with cluster.store_away():
+            start(*old)
+            all_ready(*old)
+            while term(old[0]) <= last + 1:
+                stop(*old)
+                start(*old)
+                all_ready(*old)
+            wait_for("a write", lambda: old[0].call("kv/put", key=b"apart"))
+            wipe(old[1])
+        start(sound, old[1])
+        sound.says("If none comes")
+        sound.refuses("member status", "member", "recover")
         sound.says("another history")
         sound.must("member", "recover", "--survivor")
         all_ready(sound, *old)
@@ -373,4 +417,5 @@ OLD_DATA = [old_volumes, old_volumes_and_a_late_store, old_volumes_that_compact_
             damaged_commits_that_hide_a_write, damaged_log_that_hides_a_write,
             take_over_beside_a_lost_log, unreadable_record_vouches_for_no_start,
             old_volume_after_the_log_was_switched_off, take_over_that_fails,
-            killed_after_a_take_over, backup_beside_a_stopped_member, damaged_snapshot_stops_no_member]
+            killed_after_a_take_over, backup_beside_a_stopped_member, damaged_snapshot_stops_no_member,
+            old_member_that_prevents_an_election]

@@ -13,6 +13,9 @@ const FOUND: &str = "Only to begin WITHOUT that data, run `holdfast member recov
 
 const HEAL: &str = "`holdfast vault copy --from REPLICA --to VAULT --heal` copies it";
 
+pub(super) const IF_NO_ELECTION: &str = ". If none comes, some may have served old data: run \
+     `holdfast member recover`, which compares all with the vault";
+
 /// The two answers to a question about the data.
 const CHOICES: &str = "Choose: `holdfast member recover --survivor` continues from the member on \
      which you run it; `holdfast member recover --restore` takes the vault's state";
@@ -97,7 +100,12 @@ fn check_quorum_is_lost(view: &View) -> Checked {
         if present.count() * 2 > data.voters().count()
             && fellows.clone().all(|other| other.applied_index <= data.applied_index)
         {
-            return wait("an election: most voters have their data");
+            // Raft elects nobody from logs with different committed entries. Until it tries, such
+            // a log looks like one that only lags, so a person decides how long to wait.
+            let mut starts = usable.iter().filter_map(|(member, _)| member.record.unchecked);
+            let may_conflict = starts.any(|start| !start.end.reaches(data.applied()));
+            let advice = if may_conflict { IF_NO_ELECTION } else { "" };
+            return wait(format!("an election: most voters have their data{advice}"));
         }
     }
     Ok(())

@@ -9,6 +9,7 @@ mod steps;
 mod world;
 
 use super::Step;
+use super::recovery::IF_NO_ELECTION;
 use crate::state::{Order, Promise, Source};
 use std::collections::BTreeMap;
 use steps::Progress;
@@ -309,6 +310,52 @@ fn a_cluster_that_was_declared_lost_ends_when_it_reaches_the_vault() {
         assert_eq!(simulate_mistaken_loss(seed, None), Ok(()), "seed {seed}");
     }
     assert_eq!(simulate_mistaken_loss(0, Some(Flaw::LostServesOn)), Err("no end".to_owned()));
+}
+
+/// Most members have served on old volumes while the store was away. Then the store and the other
+/// members return. Raft may elect nobody from such logs. `true`: a person has ended that wait.
+fn simulate_old_majority(seed: u64) -> Result<bool, String> {
+    let mut random = Random(seed);
+    let size = [3, 5][random.below(2)];
+    let (world, old) = (&mut World::new(size, Rival::None, None), 0..=size / 2);
+    run(world, 600)?;
+    world.back_up(0);
+    old.clone().for_each(|index| world.copy_volume(index));
+    (0..=random.below(6)).for_each(|_| world.write(0));
+    world.back_up(0);
+    world.site(0).for_each(|index| world.crash(index));
+    old.clone().for_each(|index| world.set_back(index, 0));
+    world.nodes.iter_mut().for_each(|node| node.reaches_store = false);
+    for _ in 0..=random.below(3) {
+        world.crash(random.below(size));
+        (0..100).try_for_each(|_| old.clone().try_for_each(|index| world.advance(index)))?;
+        (0..random.below(6)).for_each(|_| world.write(0));
+    }
+    world.reconnect();
+    let slow = random.below(size);
+    for _ in 0..400 * size {
+        let index = random.below(size);
+        if index != slow || random.below(10) == 0 {
+            world.advance(index)?;
+        }
+    }
+    for has_ordered in [false, true] {
+        if run(world, 600)? || world.nodes.iter().any(|node| node.is_asking) {
+            return world.check_ready_members().map(|()| has_ordered);
+        }
+        if world.nodes[..size].iter().all(|node| node.state.activity.ends_with(IF_NO_ELECTION)) {
+            world.nodes[slow].progress = Progress::Idle;
+            world.order(slow, Source::Newest);
+        }
+    }
+    let activities = world.nodes[..size].iter().map(|node| &node.state.activity);
+    Err(format!("the members wait for {:?}", Vec::from_iter(activities)))
+}
+
+#[test]
+fn an_old_majority_is_replaced_or_a_person_is_told_what_to_do() {
+    let outcome = |seed| simulate_old_majority(seed).unwrap_or_else(|why| panic!("{seed}: {why}"));
+    assert_ne!((0..30).filter(|seed| outcome(*seed)).count(), 0);
 }
 
 #[test]
