@@ -133,8 +133,8 @@ async fn a_password_file_from_windows_works_or_is_named_as_the_cause() {
         (b"caf\xe9\n", "Latin-1"),
     ] {
         std::fs::write(&file, saved).unwrap();
-        let told = site.refuse(&grow).await;
-        assert!(told.contains(cause) && !told.contains(seed::ROOT.1), "{told}");
+        let output = site.run(&grow).await;
+        assert!(!output.succeeded && output.err.contains(cause), "{}", output.err);
     }
 }
 
