@@ -519,10 +519,11 @@ def different_data() -> None:
     stop(second, how=signal.SIGTERM)
     database = second.files / "snap/db"
     database.write_bytes(database.read_bytes().replace(b"right value", b"wrong value"))
+    first.says("an answer from m1")
     second.start()
     second.says("its data differs from that of m0")
     assert re.search(r"^m1 +differs", first.command("member", "status").stdout, re.MULTILINE)
-    assert first.is_ready()
+    wait_for("the sound member to serve again", first.is_ready)
     third.start()
     third.says("members have different data")
     stop(third)
