@@ -6,7 +6,6 @@
 #   make test-upstream   the same, and then the tests that need upstream's programs, stores or root
 #   make check   what CI runs; installs system packages. STAGES="…": only these stages of tests/check.sh
 #   make check-all   the same with all slow stages, and every test on both servers
-#   make api     fails if a program written against a release no longer compiles; `make test` and CI compile it too
 #   make lint    rustfmt, clippy, and cargo-deny on licences, bans and sources
 #   make release   tarballs, Debian packages, RPMs and an image for amd64 and arm64, in target/releases; see etc/packages/all.sh
 #   make check-release   installs and uses those files, the ones for arm64 under qemu; needs root. EARLIER=FILE.deb: also upgrades that
@@ -42,7 +41,7 @@ TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 
 .PHONY: demo check peers packages lint test kills check-kube races differ fuzz bench conformance \
 	robustness format monitoring runbooks installing deb image development-binary faults soak check-all test-upstream \
-	lifecycle upgrade recovery reference revert salvage appliance one api release check-release
+	lifecycle upgrade recovery reference revert salvage appliance one release check-release
 
 # Naming the workspace and a test chooses the features of `make test`, so that nothing is compiled twice.
 BUILD := $(CARGO) build --workspace --locked --test tidy --bin holdfast
@@ -65,9 +64,6 @@ one:
 	$(if $(IN),,$(error Name a test program: IN=system, IN=tidy, IN=CRATE or IN=CRATE/PROGRAM))
 	$(if $(filter agent/% ctl/% restore/% server/%,$(IN)),$(BUILD))
 	$(CARGO) test --locked -p holdfast $(SELECTION) -- $(T)
-
-api:
-	$(CARGO) build --workspace --locked --test api
 
 test-upstream: peers test
 	tests/run.sh upstream || [[ $$? = 77 && -z $$CI ]]

@@ -10,7 +10,6 @@
 mod added;
 mod care;
 mod check;
-mod compat;
 mod control_plane;
 pub mod credentials;
 pub mod detect;

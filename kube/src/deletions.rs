@@ -12,7 +12,6 @@
 //! belongs to it, and its key goes last. A deletion begins with the first of these writes.
 
 pub mod choice;
-mod compat;
 mod group;
 mod kinds;
 mod losses;
@@ -24,7 +23,6 @@ mod timeline;
 mod trace;
 mod watch;
 
-pub use compat::{is_near, may_be_near, must_be_near};
 pub use group::{Deletion, Root, group};
 pub use kinds::{
     REPLACED, is_container, is_going, is_inside, is_short_lived, recorded_release, recorded_version,

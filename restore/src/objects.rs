@@ -7,7 +7,6 @@
 
 mod checks;
 pub mod choice;
-mod compat;
 pub mod deleted;
 pub mod edits;
 pub mod history;
@@ -20,7 +19,6 @@ use holdfast_kube::state::Reader;
 use holdfast_kube::{Object, ReadError};
 
 use crate::read::browse::KeyEntry;
-pub use compat::{deletions, later, moment};
 
 /// The object in a key.
 ///

@@ -1,6 +1,5 @@
 //! Text and private temporary files. Nothing here knows a snapshot.
 
-mod compat;
 pub(crate) mod label;
 pub mod note;
 pub(crate) mod origin;

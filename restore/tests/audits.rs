@@ -134,7 +134,7 @@ impl Site {
         for passed in [true, false] {
             self.drill(|report| (report.passed, report.level) = (passed, 5)).await;
             let (vault, before) = (self.open(self.vault.store()).await, self.requests.calls());
-            let findings = Findings::gather(&vault, &[], self.clock.now_ms()).await;
+            let findings = Findings::of(&vault, self.clock.now_ms()).await;
             assert_eq!(findings.failed.is_none(), passed);
             counts.push(self.requests.calls() - before);
         }

@@ -267,7 +267,7 @@ async fn status_reads_older_reports_only_if_they_may_change_its_verdict() {
         vault.report(&report).await.unwrap();
     };
     let gather = async |vault: &Vault| {
-        let findings = Findings::gather(vault, &[], vault.access().clock().now_ms()).await;
+        let findings = Findings::of(vault, vault.access().clock().now_ms()).await;
         (findings.observations.len(), findings.failed.is_some())
     };
     for _ in 0..5 {

@@ -7,7 +7,7 @@ use holdfast_vault::format::{LogRecords, Record};
 use holdfast_vault::init::VaultOptions;
 use holdfast_vault::log::{Log, LogTail, LogWriter, NewEpoch, Until, store_verified};
 use holdfast_vault::proto::{LeaseList, LogLease, LogObject, Status};
-use holdfast_vault::restorable::Restorable;
+use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::store::faults::{Clocked, Fault, Faulty};
 use std::sync::Arc;
 use std::time::Duration;
@@ -348,7 +348,7 @@ async fn a_lost_end_that_began_before_the_newest_snapshot_is_a_problem() {
         for name in lost {
             delete(&inner, &name).await;
         }
-        let problem = Restorable::find(vault.chain()).await.unwrap().problem.unwrap();
+        let problem = Restorable::of(vault.chain(), Scope::All).await.unwrap().problem.unwrap();
         assert!(problem.contains("leads only to revision 8"), "{problem}");
     }
 }
@@ -362,14 +362,15 @@ async fn a_damaged_object_counts_although_an_earlier_listing_has_read_it() {
     let mut next = begin(&mut vault, 12).await.unwrap();
     append(&vault, &mut next, &etcd, 13).await.unwrap();
     append(&vault, &mut next, &etcd, 14).await.unwrap();
-    let earlier = Restorable::find(vault.chain()).await.unwrap();
+    let earlier = Restorable::of(vault.chain(), Scope::All).await.unwrap();
     assert_eq!(earlier.problem, None);
     let name = vault.access().names().log(next.last().epoch, 1);
     let mut bytes = get(&inner, &name).await;
     bytes[300] ^= 1;
     put(&inner, &name, bytes).await;
     let log = async { Ok(Log::list(vault.chain()).await?.knowing(&earlier.log)) };
-    let found = Restorable::suspecting(vault.chain(), log, &[name]).await.unwrap();
+    vault.chain().damage().adopt_findings([name]);
+    let found = Restorable::with_listing(vault.chain(), Scope::All, log).await.unwrap();
     assert_eq!(found.recovery_point().unwrap().revision, 12);
 }
 

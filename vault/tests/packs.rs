@@ -16,7 +16,7 @@ use holdfast_vault::log::{
 };
 use holdfast_vault::proto::{LeaseList, LogLease, LogObject, ObjectKind, PackRange};
 use holdfast_vault::prune::{PruneOptions, PruneReport};
-use holdfast_vault::restorable::Restorable;
+use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::stats::{Kind, Stats};
 use holdfast_vault::store::faults::{Clocked, Fault, Faulty};
 use holdfast_vault::{Vault, VaultOptions};
@@ -309,7 +309,7 @@ async fn originals_stay_for_a_day_and_the_newest_state_needs_no_pack() {
     assert_eq!((packs.objects, packs.bytes, packs.last_day_bytes, objects), (1, size, 0, 2));
 
     delete(&scene.inner, &names(&scene.inner, "/pack/").await[0]).await;
-    let found = Restorable::find(scene.vault.chain()).await.unwrap();
+    let found = Restorable::of(scene.vault.chain(), Scope::All).await.unwrap();
     assert_eq!((found.recovery_point().unwrap().revision, found.problem), (29, None));
 }
 
@@ -402,8 +402,8 @@ async fn assert_lost_packs_show(compacts: bool) {
         } else {
             flip(&scene.inner, &pack.name, 300).await;
         }
-        let suspects = Vec::from_iter((!is_lost).then(|| pack.name.clone()));
-        let found = Restorable::suspecting(chain, Log::list_ends(chain), &suspects).await.unwrap();
+        chain.damage().adopt_findings((!is_lost).then(|| pack.name.clone()));
+        let found = Restorable::of(chain, Scope::All).await.unwrap();
         let intervals = Vec::from_iter(found.intervals().iter().map(|one| (one.first, one.last)));
         let next = if compacts { *through_revision } else { after_revision + 1 };
         assert_eq!(intervals, [(1, *after_revision), (next, 35)], "{is_lost}");
@@ -424,14 +424,9 @@ async fn a_replica_has_every_revision_after_a_fault_at_any_call() {
             scene.prune().await;
             let faulty = Arc::new(Faulty::new(replica.clone()));
             faulty.at_call(call, fault);
-            let _ =
-                scene.vault.copy_since(&over(faulty.clone()), CopyMode::Mirror, &[], mark).await;
+            let _ = scene.vault.copy_after(&over(faulty.clone()), CopyMode::Mirror, mark).await;
             scene.assert_sound(&replica, &case).await;
-            scene
-                .vault
-                .copy_since(&over(replica.clone()), CopyMode::Mirror, &[], mark)
-                .await
-                .unwrap();
+            scene.vault.copy_after(&over(replica.clone()), CopyMode::Mirror, mark).await.unwrap();
             assert_eq!(names(&replica, "").await, names(&scene.inner, "").await, "{case}");
             if faulty.calls() < call {
                 break;
@@ -452,7 +447,8 @@ async fn a_replica_keeps_its_originals_while_its_own_pack_is_damaged() {
     scene.prune().await;
     let report = scene.vault.copy_to(&target, CopyMode::Mirror).await.unwrap();
     assert_eq!((&report.unsound_packs, names(&replica, "/log/").await.len()), (&pack, 8));
-    scene.vault.copy_suspecting(&target, CopyMode::Mirror, &pack).await.unwrap();
+    target.damage().report(pack);
+    scene.vault.copy_to(&target, CopyMode::Mirror).await.unwrap();
     assert_eq!(names(&replica, "/log/").await.len(), 2);
     scene.assert_sound(&replica, "healed").await;
 }
@@ -626,7 +622,7 @@ async fn a_copy_repairs_what_replaces_snapshots_before_its_target_forgets_them()
     }
     scene.clock.forward(3 * DAY_MS);
     assert_eq!(scene.prune().await.forgotten.len(), 3);
-    scene.vault.copy_since(&target, CopyMode::Mirror, &[], mark).await.unwrap();
+    scene.vault.copy_after(&target, CopyMode::Mirror, mark).await.unwrap();
     scene.assert_sound(&replica, "thinned").await;
 
     flip(&replica, &damaged[0], 200).await;
@@ -694,7 +690,7 @@ async fn a_lost_log_object_ends_an_interval_also_if_a_later_snapshot_has_its_rev
     }
     small_snapshot(vault, etcd).await;
     delete(inner, &names(inner, "/log/").await[1]).await;
-    let found = Restorable::find(vault.chain()).await.unwrap().intervals();
+    let found = Restorable::of(vault.chain(), Scope::All).await.unwrap().intervals();
     assert_eq!(Vec::from_iter(found.iter().map(|one| (one.first, one.last))), [(1, 6), (7, 9)]);
     assert!(matches!(found[0].obstacle, Some(Obstacle::Lost(_))), "{found:?}");
 }
@@ -709,7 +705,7 @@ async fn a_hole_between_packs_ends_an_interval() {
             false => flip(&scene.inner, &object, 300).await,
         }
         assert_eq!(scene.vault.pack(&packing()).await.unwrap().packs, 2);
-        let found = Restorable::find(scene.vault.chain()).await.unwrap().intervals();
+        let found = Restorable::of(scene.vault.chain(), Scope::All).await.unwrap().intervals();
         let ranges = Vec::from_iter(found.iter().map(|one| (one.first, one.last)));
         assert_eq!(ranges, [(1, 11), (23, 29)], "{is_lost}");
     }
@@ -914,7 +910,7 @@ async fn one_snapshot_with_a_wrong_date_neither_ends_the_window_nor_stops_its_ex
             clock.forward(-error_ms);
             scene.prune().await;
             // The window has ten days.
-            let found = Restorable::find(scene.vault.chain()).await.unwrap().intervals();
+            let found = Restorable::of(scene.vault.chain(), Scope::All).await.unwrap().intervals();
             let whole = found.last().unwrap();
             assert!(whole.first <= 5.max(day - 5) && whole.last == 5 + day, "day {day}: {found:?}");
         }

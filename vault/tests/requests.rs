@@ -7,7 +7,7 @@ use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::copy::{CopyError, CopyMark, CopyMode};
 use holdfast_vault::log::{Log, LogTail, LogWriter, Until};
 use holdfast_vault::proto::Status;
-use holdfast_vault::restorable::Restorable;
+use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::snapshot::SnapshotOptions;
 use holdfast_vault::store::faults::Faulty;
 use holdfast_vault::{Store, Vault, VaultOptions};
@@ -82,7 +82,8 @@ async fn requests<T>(counter: &Faulty, work: impl Future<Output = T>) -> u64 {
 /// What the agent's check of the newest state says is wrong.
 async fn problem(vault: &Vault) -> Option<String> {
     let (chain, latest) = (vault.chain(), vault.chain().catalogue().latest().unwrap());
-    Restorable::newest_only(chain, Log::list_ends_after(chain, latest), &[]).await.unwrap().problem
+    let log = Log::list_ends_after(chain, latest);
+    Restorable::with_listing(chain, Scope::Newest, log).await.unwrap().problem
 }
 
 #[tokio::test]
@@ -110,16 +111,15 @@ async fn the_requests_of_checks_restores_copies_and_prunes_are_bounded() {
         found.push(("check", requests(&counter, problem(vault)).await));
         found.push((
             "status",
-            requests(&counter, async { Restorable::find(vault.chain()).await.unwrap() }).await,
+            requests(&counter, async { Restorable::of(vault.chain(), Scope::All).await.unwrap() })
+                .await,
         ));
         found.push((
             "prune",
             requests(&counter, async { vault.prune(&prune).await.unwrap() }).await,
         ));
         let copy = async {
-            assert!(
-                vault.copy_since(&target, CopyMode::Mirror, &[], mark).await.unwrap().copied > 0
-            );
+            assert!(vault.copy_after(&target, CopyMode::Mirror, mark).await.unwrap().copied > 0);
         };
         let in_replica = replica.listed();
         found.push(("copy", requests(&counter, requests(&replica, copy)).await));
@@ -184,7 +184,7 @@ async fn a_copy_does_not_trust_its_mark_in_a_store_that_was_emptied() {
             delete(&replica, &name).await;
         }
         counted.append(2, 1).await;
-        mark = counted.vault.copy_since(&target, CopyMode::Mirror, &[], mark).await.unwrap().mark;
+        mark = counted.vault.copy_after(&target, CopyMode::Mirror, mark).await.unwrap().mark;
         let mut copied = names(&replica, "").await;
         copied.retain(|name| !name.ends_with("/hint"));
         assert_eq!(copied, names(&counted.inner, "").await, "{lost}");
@@ -196,7 +196,7 @@ async fn a_copy_without_a_new_commit_still_notices_a_branch() {
     let (Counted { mut vault, etcd, .. }, target) = (Counted::new(1).await, over(memory()));
     let mark = vault.copy_to(&target, CopyMode::Mirror).await.unwrap().mark;
     small_snapshot(&mut Vault::open(target.clone(), options(2)).await.unwrap(), &etcd).await;
-    let refused = vault.copy_since(&target, CopyMode::Mirror, &[], mark).await;
+    let refused = vault.copy_after(&target, CopyMode::Mirror, mark).await;
     assert!(matches!(refused, Err(CopyError::Branch { .. })), "{refused:?}");
 }
 
@@ -274,7 +274,8 @@ async fn a_folder_of_several_pages_is_listed_in_parts_that_miss_no_loss() {
     snapshot(&mut vault, &Etcd::filled(1_900, 500), &tiny).await;
     let segments = names(&inner, "/seg/").await;
     assert!(segments.len() > 1_800, "{}", segments.len());
-    let is_whole = async || Restorable::find(vault.chain()).await.unwrap().broken.is_empty();
+    let is_whole =
+        async || Restorable::of(vault.chain(), Scope::All).await.unwrap().broken.is_empty();
     // An object that no part lists would be asked for by name.
     assert!(requests(&counter, async { assert!(is_whole().await) }).await < 20);
     for name in segments.iter().step_by(segments.len() / 4).chain(segments.last()) {
@@ -291,7 +292,7 @@ async fn a_command_finds_the_log_in_few_round_trips_also_if_it_grows_meanwhile()
     let far = far(&counted.inner);
     let open = async || Vault::open(far.clone().keeping_small_objects(), options(2)).await.unwrap();
     let newest = async |vault: &Vault| {
-        let found = Restorable::find(vault.chain()).await.unwrap();
+        let found = Restorable::of(vault.chain(), Scope::All).await.unwrap();
         assert_eq!(found.problem, None);
         found.newest.unwrap().route.through
     };
@@ -339,7 +340,7 @@ async fn disturb(counted: &mut Counted, event: u8) {
 
 /// The newest restorable revision, and whether something is wrong.
 async fn look(vault: &Vault) -> (Option<i64>, bool) {
-    let found = Restorable::find(vault.chain()).await.unwrap();
+    let found = Restorable::of(vault.chain(), Scope::All).await.unwrap();
     (found.newest.map(|span| span.route.through), found.problem.is_some())
 }
 

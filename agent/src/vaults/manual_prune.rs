@@ -4,10 +4,6 @@
 //! Whoever has taken over an agent's node can weaken what the vault records. So the strongest
 //! policy that any commit has counts too, wherever the operator has not spoken.
 
-mod compat;
-
-pub use compat::{choose, guard_against_weakening, options};
-
 use crate::config::{Config, RevisionLogConfig, machine};
 use holdfast_policies::duration::{self, millis};
 use holdfast_policies::prune::Grace;

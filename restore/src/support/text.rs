@@ -5,8 +5,6 @@ use std::fmt::{Display, Write as _};
 
 use jiff::Timestamp;
 
-pub use super::compat::for_file;
-
 /// Milliseconds since 1970 as UTC to the second; `-` for 0. Rounded up, so that `--time` with the
 /// printed time selects the snapshot that it was printed for. A number outside the calendar is
 /// printed as milliseconds.

@@ -1,7 +1,6 @@
 //! The checks of `holdfast status`: whether the stores have a recent state, and the keys open it.
 //! They are judged together with the vault's [`Evidence`].
 
-mod compat;
 mod fallback;
 mod shortfalls;
 

@@ -329,7 +329,7 @@ fn print_report(report: &PruneReport) {
 mod tests {
     use super::*;
     use clap::Parser;
-    use holdfast_agent::vaults::manual_prune::{choose, options};
+    use holdfast_vault::proto::Commit;
     use holdfast_vault::prune::{AgentPolicy, History};
 
     #[derive(Parser)]
@@ -344,6 +344,14 @@ mod tests {
              k}}\nstateDirectory: /s\nprune: {{grace: 5h}}\n{retention}"
         );
         Config::parse(&text, Path::new("agent.yaml")).expect("a configuration")
+    }
+
+    /// The choice in a vault without other nodes, whose head records the policy `agent`.
+    fn choose(request: &Request, config: Option<&Config>, agent: Option<AgentPolicy>) -> Choice {
+        let agent_policy = agent.map(|policy| policy.to_proto());
+        let head = Commit { agent_policy, packs_log: true, ..Commit::default() };
+        let nodes = config.map(|config| with_configuration(Nodes::default(), config, 0));
+        Choice::among(&nodes.unwrap_or_default(), &head, request, config).expect("a policy")
     }
 
     #[test]
@@ -361,7 +369,7 @@ mod tests {
             let request = Line::parse_from([&["prune"], line].concat()).arguments.request();
             let history = History { policies: vec![every(900), every(1)], ..History::default() };
             let choice = choose(&request, None, Some(every(1)));
-            options(&request, None, choice, history).precautions
+            choice.options(&request, None, history).0.precautions
         };
         assert_eq!(precautions(&[]).earlier, [every(900)]);
         let flagged = precautions(&["--keep-last", "5"]);

@@ -6,7 +6,6 @@
 //! show only to `vault check`, the agent's daily check, a drill or a restore. They count here too,
 //! through the store's account of [`damage`].
 
-mod compat;
 mod damage;
 
 pub use damage::KINDS;

@@ -6,7 +6,6 @@
 //!
 //! The log has by far the most objects, so a copy can go on where an earlier one has ended.
 
-mod compat;
 mod deletion;
 mod log;
 mod repair;

@@ -62,7 +62,7 @@ async fn add_drill_and_status(mut vault: Vault) -> Result<()> {
     vault
         .report(&Report { snapshot, finished_ms, passed: true, level: 6, ..Report::default() })
         .await?;
-    let (epoch, number) = Holdings::find(vault.chain(), &[]).await?.log_end.ok_or("no log")?;
+    let (epoch, number) = Holdings::of(vault.chain()).await?.log_end.ok_or("no log")?;
     let log_end = Some(LogPosition { epoch, number, ..LogPosition::default() });
     Ok(vault.write_status(&Status { log_end, ..Status::default() }).await?)
 }
