@@ -25,7 +25,7 @@
 #   make appliance   `holdfast run`: 100,000 simulated schedules, then real members with `kill -9` at each step; SCHEDULES
 #   make races   100,000 seeded schedules of the vault's races
 #   make differ  1,000 seeded sequences of calls on our server, in mixed clusters and on upstream's; SEQUENCES and SEED
-#   make upgrade     members and agents beside those of the release FROM (2dcb2fdb), which is built from git
+#   make upgrade     members and agents beside those of the release FROM (d02cac12), which is built from git
 #   make monitoring  the alert rules and the dashboard against a real Prometheus
 #   make runbooks    the commands of docs/runbooks on three nodes, in the emergency of each page
 #   make recovery    `holdfast recover` on real kubeadm, in every scenario or in those of T; needs root, cgroup v1, micromamba
@@ -106,10 +106,10 @@ differ:
 	tests/peers/build.sh etcd-3.6
 	HOLDFAST_SEQUENCES=$(or $(SEQUENCES),1000) $(SYSTEM_TEST) random_calls random_files metrics_that_move
 
-upgrade: RELEASE = $(TARGET)/release-$(or $(FROM),2dcb2fdb)
+upgrade: RELEASE = $(TARGET)/release-$(or $(FROM),d02cac12)
 upgrade:
 	mkdir -p $(RELEASE)
-	git archive $(or $(FROM),2dcb2fdb) | tar -x -C $(RELEASE)
+	git archive $(or $(FROM),d02cac12) | tar -x -C $(RELEASE)
 	cd $(RELEASE) && $(CARGO) build --locked --bin holdfast --target-dir target
 	HOLDFAST_RELEASED=$(RELEASE)/target/debug/holdfast $(SYSTEM_TEST) rolling_upgrade_with agents_of_two_versions
 
