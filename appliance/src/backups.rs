@@ -13,6 +13,7 @@ use holdfast_agent::vaults::candidates::{Places, collect};
 use holdfast_agent::vaults::{self, OpenError, VaultPlace, verify::verify};
 use holdfast_core::buckets::SmallBuckets;
 use holdfast_policies::choice::Holder;
+use holdfast_policies::outcome::Noted;
 use holdfast_restore::candidates::{DefaultState, find_default_state};
 use holdfast_restore::fetch::{FetchError, small_buckets};
 use holdfast_restore::select::{Selected, Selector};
@@ -110,13 +111,16 @@ impl Backups {
     /// Its lineage and its newest revision.
     pub(crate) fn position(&self) -> (String, i64) {
         let lineage = self.vault.head().lineage.clone().unwrap_or_default().lineage_id;
-        (hex(&lineage), self.newest.as_ref().map_or(0, |newest| self.point(&newest.selected).0))
+        (
+            hex(&lineage),
+            self.newest.as_ref().map_or(0, |newest| self.point(newest.selected.peek()).0),
+        )
     }
 
     pub(crate) fn raft_index(&self) -> u64 {
         let (catalogue, newest) = (self.vault.chain().catalogue(), self.newest.as_ref());
-        let entry =
-            newest.map_or(catalogue.latest(), |newest| catalogue.get(newest.selected.number));
+        let entry = newest
+            .map_or(catalogue.latest(), |newest| catalogue.get(newest.selected.peek().number));
         entry.map_or(0, |entry| entry.raft_index)
     }
 
@@ -125,7 +129,7 @@ impl Backups {
         let unreadable = StoredUsers { raft_index: self.raft_index(), ..StoredUsers::default() };
         let Ok(newest) = &self.newest else { return Ok(unreadable) };
         let read = async {
-            let reader = self.vault.reader(newest.selected.number).await?;
+            let reader = self.vault.reader(newest.selected.peek().number).await?;
             let source = reader.facts().etcd_member_id;
             Ok(StoredUsers {
                 source,
@@ -206,14 +210,17 @@ impl Backups {
     }
 
     /// Opens the state at a moment, or else the newest.
-    pub(crate) async fn read(&mut self, source: Source) -> anyhow::Result<(Selected, StateReader)> {
+    pub(crate) async fn read(
+        &mut self,
+        source: Source,
+    ) -> anyhow::Result<(Noted<Selected>, StateReader)> {
         let select = |selector| point::select(self.vault.chain(), Some(selector));
         let selected = match source {
             Source::Revision(revision) => select(Selector::Revision(revision)).await?,
             Source::Time(time_ms) => select(Selector::Time(time_ms)).await?,
             _ => self.newest.clone().map_err(|reason| anyhow!(reason))?.selected,
         };
-        let state = StateReader::open(&mut self.vault, &selected).await?;
+        let state = StateReader::open(&mut self.vault, selected.peek()).await?;
         Ok((selected, state))
     }
 

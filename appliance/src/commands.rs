@@ -201,7 +201,7 @@ async fn origin(view: &View, backups: &mut Backups, source: Source) -> anyhow::R
         _ => {
             let (selected, state) = backups.read(source).await?;
             let origin = format!("revision {} of the vault", state.revision());
-            selected.warnings().fold(origin, |text, warning| format!("{text}. Warning: {warning}"))
+            selected.caveats().iter().fold(origin, |text, it| format!("{text}. {}", it.line())) // legacy
         }
     })
 }

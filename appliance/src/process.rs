@@ -12,7 +12,7 @@ use holdfast_vault::ownership::create_private_folders;
 use rustix::process::{self, Pid, Signal, WaitOptions};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 use std::{env, fs, io};
 use tokio::signal::unix::{SignalKind, signal};
@@ -26,7 +26,7 @@ pub(crate) const RESTART_PAUSE: Duration = Duration::from_secs(3);
 ///
 /// # Errors
 /// Its directories or ports cannot be used.
-pub fn run(settings: Settings) -> anyhow::Result<ExitCode> {
+pub fn run(settings: Settings) -> anyhow::Result<u8> {
     if env::var_os(PARENT).is_none() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         return runtime.block_on(supervise(&settings));
@@ -35,7 +35,7 @@ pub fn run(settings: Settings) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let outcome = tokio::task::LocalSet::new().block_on(&runtime, Box::pin(member::run(settings)));
     runtime.shutdown_background();
-    outcome.map(|()| ExitCode::SUCCESS)
+    outcome.map(|()| 0)
 }
 
 /// If `holdfast run` has started this process, it is killed when its parent ends.
@@ -70,7 +70,7 @@ pub(crate) fn termination() -> io::Result<impl Future<Output = ()>> {
     })
 }
 
-async fn supervise(settings: &Settings) -> anyhow::Result<ExitCode> {
+async fn supervise(settings: &Settings) -> anyhow::Result<u8> {
     let (mut termination, mut ended) = (Box::pin(termination()?), signal(SignalKind::child())?);
     let _lock = volume::lock(settings)?;
     if settings.agent.revision_log.is_none() {
@@ -103,12 +103,12 @@ async fn supervise(settings: &Settings) -> anyhow::Result<ExitCode> {
         let (code, signal) = (status.exit_status(), status.terminating_signal());
         let is_clean = code == Some(0) || signal == Some(Signal::TERM.as_raw());
         if is_ending {
-            return Ok(if is_clean { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+            return Ok(u8::from(!is_clean));
         }
         if !is_clean {
             tracing::error!(code, signal, "The member's process has failed; starting it again.");
             if tokio::time::timeout(RESTART_PAUSE, &mut termination).await.is_ok() {
-                return Ok(ExitCode::FAILURE);
+                return Ok(1);
             }
         }
     }

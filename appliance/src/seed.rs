@@ -159,9 +159,12 @@ impl Build<'_> {
 
     async fn restore(&self, backups: &mut Backups) -> anyhow::Result<String> {
         let (selected, state) = backups.read(self.seeding.source).await?;
-        if let Some(warning) = selected.doubt().filter(|_| !self.seeding.is_chosen) {
+        if let Some(warning) =
+            selected.obstacle().map(|it| it.text()).filter(|_| !self.seeding.is_chosen)
+        {
             bail!("{warning}. To restore it all the same, run `holdfast member recover --restore`");
         }
+        let selected = selected.legacy();
         let (revision, time_ms) = backups.point(&selected);
         let spec =
             self.spec(revision, point::high_water(backups.vault.chain(), &selected).await)?;

@@ -8,6 +8,7 @@
 use anyhow::{Context, bail, ensure};
 use askama::Template;
 use holdfast_policies::moment::{Direction, Moment};
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::Origin;
 use holdfast_restore::point::{self, Points};
 use holdfast_restore::select::{Selected, Selector};
@@ -22,6 +23,8 @@ use crate::query::Query;
 #[derive(Debug, Clone)]
 pub(crate) struct Point {
     pub(crate) selected: Selected,
+    /// The texts of its caveats.
+    pub(crate) warnings: Vec<String>,
     pub(crate) revision: i64,
     /// When it began; `None`: the backup does not record that.
     pub(crate) time_ms: Option<i64>,
@@ -50,13 +53,15 @@ impl Point {
                 point::select(chain, Some(Selector::Time(clock.past_time(word)?))).await?
             }
         };
+        let warnings = selected.caveats().iter().map(|caveat| caveat.text().to_owned()).collect();
+        let selected = Outcome::new(false).take(selected);
         let entry = chain.catalogue().get(selected.number).context("the snapshot is gone")?;
         let (revision, time_ms) = match (&selected.log, selected.trim_to) {
             (Some(tail), _) => (tail.through, Some(tail.time_ms)),
             (None, Some(revision)) if revision < entry.revision => (revision, None),
             (None, _) => (entry.revision, is_vault.then(|| entry.moment_ms())),
         };
-        Ok(Point { selected, revision, time_ms })
+        Ok(Point { selected, warnings, revision, time_ms })
     }
 
     /// The word that names the same state at a later time.

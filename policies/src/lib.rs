@@ -16,6 +16,7 @@ pub mod history;
 pub mod level;
 pub mod merge;
 pub mod moment;
+pub mod outcome;
 #[doc(hidden)]
 pub mod promise;
 pub mod providers;

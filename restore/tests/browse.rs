@@ -3,9 +3,10 @@
 
 use crate::sources::options_of_vault;
 use holdfast_core::record::KeyValue;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::browse::diff::{Change, diff};
 use holdfast_restore::browse::{KeyEntry, Listing, Values, get, list};
-use holdfast_restore::fetch::select_in;
+use holdfast_restore::fetch;
 use holdfast_restore::select::Selector;
 use holdfast_vault::format::SeededEntropy;
 use holdfast_vault::init::VaultOptions;
@@ -333,4 +334,11 @@ async fn diff_of_two_lineages_compares_contents_not_revisions() {
     let mut chain = holdfast_vault::chain::Chain::open(vault.access().clone()).await.unwrap();
     let found = diff(&mut chain, (&first, &second), b"k").await.unwrap();
     assert_eq!(found, expected_changes(&old, model.states.last_key_value().unwrap().1));
+}
+
+fn select_in(
+    chain: &holdfast_vault::chain::Chain,
+    selector: Selector,
+) -> Result<holdfast_restore::select::Selected, holdfast_restore::select::SelectError> {
+    Ok(Outcome::new(false).take(fetch::select_in(chain, selector)?))
 }

@@ -1,6 +1,7 @@
 //! Restores from every etcd version to every other; raised revisions, older revisions, undo,
 //! export.
 
+use holdfast_policies::outcome::Outcome;
 use std::fs;
 use std::path::Path;
 
@@ -14,7 +15,6 @@ use holdfast_restore::select::Selector;
 use holdfast_restore::server::Ports;
 use holdfast_restore::state::StateReader;
 use holdfast_restore::swap::{DurableOps, Place, SwapError, undo};
-use holdfast_vault::snapshot::ReadOptions;
 use holdfast_vault::vault::Vault;
 
 use crate::peers::{Running, free_ports, run};
@@ -30,7 +30,8 @@ pub(crate) async fn restored(
     ports: Ports,
     (target, bump): (&str, BumpChoice),
 ) -> Result<RestoreReport, RestoreError> {
-    let selected = select_in(vault.chain(), selector).unwrap();
+    let outcome = Outcome::new(false);
+    let selected = outcome.take(select_in(vault.chain(), selector).unwrap());
     let high_water = high_water(vault.chain(), &selected).await;
     let reader = vault.reader(selected.number).await.unwrap();
     let request = RestoreRequest {
@@ -52,9 +53,9 @@ pub(crate) async fn restored(
         high_water,
         size: state.size(),
     };
-    let plan = RestorePlan::make(&snapshot, &request, &host).unwrap();
+    let plan = outcome.take(RestorePlan::make(&snapshot, &request, &host).unwrap());
     assert!(plan.to_string().contains("m1"));
-    restore(&state, &plan, ReadOptions::default(), NOW).await
+    Ok(outcome.take(restore(&state, &plan, NOW, &outcome.permit().unwrap()).await?))
 }
 
 /// Restores a source version for every target version and compares hash, keys, leases and users.

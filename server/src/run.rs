@@ -20,7 +20,6 @@ use crate::metrics::{Metrics, Runtime};
 use crate::version;
 use futures::future::BoxFuture;
 use serde_json::json;
-use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use supervised::{Port, Supervisor, with_pages};
@@ -63,36 +62,32 @@ pub trait Boot: Send {
 }
 
 /// Runs the server; `arguments` start with the program's name.
-pub fn run(
-    arguments: &[String],
-    environment: &[(String, String)],
-    boot: Box<dyn Boot>,
-) -> ExitCode {
+pub fn run(arguments: &[String], environment: &[(String, String)], boot: Box<dyn Boot>) -> u8 {
     let reading = config::read(arguments.get(1..).unwrap_or_default(), environment);
     let arguments = &config::without_secrets(arguments);
     let config = match reading.mode {
         Ok(Mode::Help(text)) => {
             eprint!("{}", config::USAGE);
             println!("{text}");
-            return ExitCode::SUCCESS;
+            return 0;
         }
         Ok(Mode::Version) => {
             print!("{}", version::lines());
-            return ExitCode::SUCCESS;
+            return 0;
         }
         Err(ConfigError::CommandLine(why)) => {
             eprintln!("{why}");
             eprint!("{}", config::USAGE);
-            return ExitCode::from(2);
+            return 2;
         }
         Err(error @ ConfigError::Url { .. }) => {
             eprintln!("{error}");
-            return ExitCode::FAILURE;
+            return 1;
         }
         Err(error) => {
             let logger = open_log(reading.log.as_ref());
             log_config_error(&logger, arguments, &reading.notices, &error);
-            return ExitCode::FAILURE;
+            return 1;
         }
         Ok(Mode::Member(config)) => *config,
     };
@@ -107,7 +102,7 @@ pub fn run(
                 "cannot start the async runtime",
                 &[("error", json!(error.to_string()))],
             );
-            return ExitCode::FAILURE;
+            return 1;
         }
     };
     let outcome = runtime.block_on(async {
@@ -118,23 +113,23 @@ pub fn run(
     });
     runtime.shutdown_timeout(STOP_TIMEOUT);
     match outcome {
-        Ok(None) => ExitCode::SUCCESS,
+        Ok(None) => 0,
         Ok(Some(number)) => end_by_signal(number),
         Err(end) => {
             end.log(&logger);
-            ExitCode::FAILURE
+            1
         }
     }
 }
 
 /// Ends the process by the signal that it has handled. Where that is impossible, returns the exit
 /// code that a shell would report for the signal.
-pub fn end_by_signal(number: i32) -> ExitCode {
+pub fn end_by_signal(number: i32) -> u8 {
     // The kernel drops the signals that process 1 sends to itself; the emulation would then crash.
     if std::process::id() != 1 {
         let _ = signal_hook::low_level::emulate_default_handler(number);
     }
-    ExitCode::from(128_u8.saturating_add(u8::try_from(number).unwrap_or(0)))
+    128_u8.saturating_add(u8::try_from(number).unwrap_or(0))
 }
 
 /// Opens the configured log. If that fails, logs the error and everything else to standard error.

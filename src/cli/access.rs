@@ -5,6 +5,9 @@
 //! `--config`, and that over [`DEFAULT_CONFIG`], which is read only if something is missing. A
 //! recovery sheet supplies the address last, and then the vault must have its fingerprint.
 
+use super::consent::{self, Consent};
+use super::failure;
+use super::point::PointArguments;
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use holdfast_agent::config::credentials::Credentials;
@@ -13,6 +16,7 @@ use holdfast_agent::report::notes;
 use holdfast_agent::vaults::sheet::Sheet;
 use holdfast_agent::vaults::{self, ConnectKms, KeyFiles};
 use holdfast_policies::moment::{Direction, Moment, MomentError};
+use holdfast_policies::outcome::{Answer, Caveat, Kind, Noted, Outcome};
 use holdfast_restore::plan::shell_line;
 use holdfast_restore::text;
 use holdfast_vault::hidden::LogSearch;
@@ -31,6 +35,9 @@ pub(crate) const DEFAULT_CONFIG: &str = holdfast_restore::recover::installation:
 
 /// From this age of its newest state, a vault that only a sheet names may have been replaced.
 const OUTDATED_AFTER_MS: i64 = 24 * 3_600_000;
+
+const READS_WHAT_IS_LEFT: &str = "the vault's chain of commits has a gap. Holdfast reads what is \
+    left and does not write to this vault. `holdfast vault check` lists the snapshots that are sound";
 
 /// Heading of these options in the help.
 pub(super) const VAULT: &str = "Vault and keys";
@@ -157,8 +164,8 @@ impl VaultArguments {
     }
 
     /// Finds the vault and reads its keys.
-    pub(crate) fn resolve(&self) -> anyhow::Result<VaultPlace> {
-        let mut place = self.keys.resolve(self.from.as_deref())?;
+    pub(crate) fn resolve(&self, outcome: &Outcome) -> anyhow::Result<VaultPlace> {
+        let mut place = self.keys.resolve(self.from.as_deref(), outcome)?;
         if self.as_of.is_some() {
             // The agent's notes and its replicas are about the present.
             (place.as_of, place.config) = (self.as_of, None);
@@ -169,7 +176,7 @@ impl VaultArguments {
 
 impl KeyArguments {
     /// The key files that the options name, or else the configuration.
-    fn key_files(&self, vault: Option<&VaultConfig>) -> KeyFiles {
+    fn key_files(&self, vault: Option<&VaultConfig>, outcome: &Outcome) -> KeyFiles {
         let mut files = vault.map(vaults::key_files).unwrap_or_default();
         if self.unsealed {
             files.sealing = Sealing::None;
@@ -177,19 +184,24 @@ impl KeyArguments {
         if let Some(missing) = files.encryption_config.take_if(|configured| {
             self.recovery_key_file.is_some() && self.keys.is_none() && !configured.exists()
         }) {
-            errln!("{} does not exist: using only the recovery key.", missing.display());
+            let text = format!("{} does not exist: using only the recovery key", missing.display());
+            outcome.add(Kind::KeyFileMissing, text);
         }
         let files = KeyFiles {
             encryption_config: self.keys.clone().or(files.encryption_config.take()),
             recovery_key: self.recovery_key_file.clone(),
             ..files
         };
-        files.exposures().for_each(|text| errln!("Warning: {text}"));
+        files.exposures().for_each(|text| outcome.add(Kind::KeyFileExposed, text));
         files
     }
 
     /// Finds the vault and reads its keys. `url` takes precedence over the configuration's address.
-    pub(crate) fn resolve(&self, url: Option<&OsStr>) -> anyhow::Result<VaultPlace> {
+    pub(crate) fn resolve(
+        &self,
+        url: Option<&OsStr>,
+        outcome: &Outcome,
+    ) -> anyhow::Result<VaultPlace> {
         let has_keys = self.keys.is_some() || self.recovery_key_file.is_some() || self.unsealed;
         let (mut config, config_file) = match &self.config {
             Some(path) => (Some(Config::load(path)?), Some(path.clone())),
@@ -224,7 +236,7 @@ impl KeyArguments {
                  --keys with its recovery sheet, or --config with the agent's configuration"
             ),
         };
-        let files = self.key_files(vault.as_ref());
+        let files = self.key_files(vault.as_ref(), outcome);
         let usual = vault.as_ref().map(|vault| vault.credentials.clone()).unwrap_or_default();
         let configured = config.as_ref().and_then(|config| config.vault.cluster_id.clone());
         let is_named_by_sheet = naming.is_some();
@@ -282,20 +294,18 @@ pub(crate) fn connect() -> ConnectKms {
 }
 
 impl VaultPlace {
-    /// Opens the vault.
-    pub(crate) async fn open(&self) -> anyhow::Result<Vault> {
-        let vault = self.open_vault().await?;
-        // A command that only reads may be looking for the damage that this fails on.
-        if let Ok(Some(doubt)) = self.doubt_of_sheet(&vault).await {
-            errln!("WARNING: {doubt}");
-        }
-        Ok(vault)
+    /// Opens the vault for a command that is about what the store holds.
+    pub(crate) async fn open(&self, outcome: &Outcome) -> anyhow::Result<Vault> {
+        Ok(outcome.take(self.open_vault().await?.answered_by(&[Answer::Inventory])))
     }
 
-    /// Opens the vault for a command that puts its data into a cluster or a file.
-    pub(crate) async fn open_to_restore(&self) -> anyhow::Result<Vault> {
-        let vault = self.open_vault().await?;
-        self.doubt_of_sheet(&vault).await?.map_or(Ok(vault), |doubt| Err(anyhow!(doubt)))
+    /// Opens the vault for a command that reads the state `which`, or the history up to it.
+    pub(crate) async fn open_for(
+        &self,
+        which: &PointArguments,
+        outcome: &Outcome,
+    ) -> anyhow::Result<Vault> {
+        Ok(outcome.take(self.open_vault().await?.answered_by(&which.answers())))
     }
 
     /// A vault that was moved keeps its fingerprint at both addresses, and an old sheet names the
@@ -324,36 +334,39 @@ impl VaultPlace {
         self.as_of.is_some()
     }
 
-    /// Prints the way out if a versioned bucket hides objects of `vault`; whether it may.
-    pub(crate) async fn warn_of_hidden(vault: &Vault, search: LogSearch) -> bool {
-        // With a gap, it was printed when the vault was opened.
+    /// Looks for objects of `vault` that a bucket with versions hides.
+    pub(crate) async fn hidden(vault: &Vault, search: LogSearch) -> Noted<()> {
+        let mut noted = Noted::new(());
+        // With a gap, they were looked for when the vault was opened.
         if !vault.chain().gaps().is_empty() {
-            return false;
+            return noted;
         }
         let (hidden, removed) =
             tokio::join!(vault.chain().hidden(search), vault.removed_clusters());
         for other in removed.unwrap_or_default() {
-            errln!(
-                "Note: this vault had another chain, whose commits are gone. If that is not intended: holdfast vault check --cluster {other}"
+            let text = format!(
+                "this vault had another chain, whose commits are gone. If that is not intended: \
+                 holdfast vault check --cluster {other}"
             );
+            noted.add(Kind::OtherChain, text);
         }
-        match hidden {
-            Ok(hidden) => hidden.inspect(|hidden| errln!("Warning: {hidden}")).is_some(),
+        noted.with(match hidden {
+            Ok(hidden) => hidden.map(|hidden| Caveat::new(Kind::HiddenObjects, hidden)),
             Err(error) => {
-                errln!("Warning: cannot search for deleted objects: {error}");
-                true
+                let text = format!("cannot search for deleted objects: {error}");
+                Some(Caveat::new(Kind::VersionsUnknown, text))
             }
-        }
+        })
     }
 
     /// Opens the vault for a command that commits.
-    pub(crate) async fn open_to_write(&self) -> anyhow::Result<Vault> {
+    pub(crate) async fn open_to_write(&self, outcome: &Outcome) -> anyhow::Result<Vault> {
         if self.is_past() {
             bail!(
                 "with --as-of a vault is only read; copy it to another place with `holdfast vault copy`"
             );
         }
-        let vault = self.open().await?;
+        let vault = self.open(outcome).await?;
         if self.is_replica(&vault).await? {
             bail!(
                 "{} is a replica, and a commit of its own would end its updates. Run this on the \
@@ -363,6 +376,7 @@ impl VaultPlace {
             );
         }
         vault.chain().check_head().await?;
+        consent::permit(outcome, Consent::Unattended)?;
         Ok(vault)
     }
 
@@ -389,8 +403,8 @@ impl VaultPlace {
         )
     }
 
-    /// Opens the vault, and prints what is wrong with it.
-    async fn open_vault(&self) -> anyhow::Result<Vault> {
+    /// Opens the vault, with all that this machine can tell against it.
+    async fn open_vault(&self) -> anyhow::Result<Noted<Vault>> {
         let mut options = self.place.options();
         options.fingerprint.clone_from(&self.fingerprint);
         let mut store = self.place.store(false).map_err(|error| self.with_source(error.into()))?;
@@ -405,31 +419,39 @@ impl VaultPlace {
             Ok(vault) => vault,
             Err(error) => return Err(self.explain(&store, error).await),
         };
-        // A sheet is also a key file, which may serve other vaults.
-        if let Some(sheet) = self.sheet.as_ref().filter(|_| vault.relief_of().is_none())
-            && !vault.has_fingerprint(&sheet.fingerprint)
-        {
-            let (own, path) = (store.address(), sheet.path.display());
-            errln!(
-                "WARNING: this is not the cluster of the recovery sheet. The vault at {own} has \
-                 another fingerprint than {path}, which was written for {}",
-                sheet.address
-            );
+        let mut noted = Noted::new(()).with(self.other_fingerprint(&vault));
+        // A command that only reads may be looking for the damage that this fails on.
+        if let Ok(Some(doubt)) = self.doubt_of_sheet(&vault).await {
+            noted.add(Kind::SheetOutdated, doubt);
         }
-        for gap in vault.chain().gaps() {
-            errln!("Warning: {gap}");
-        }
+        vault.chain().gaps().iter().for_each(|gap| noted.add(Kind::ChainDamaged, gap));
         if !vault.chain().gaps().is_empty() {
-            errln!(
-                "The vault's chain of commits has a gap. Holdfast reads what is left and does not \
-                 write to this vault. `holdfast vault check` lists the snapshots that are sound."
-            );
-            self.place.hidden(&store).await.inspect(|hidden| errln!("Warning: {hidden}"));
+            noted.add(Kind::ChainDamaged, READS_WHAT_IS_LEFT);
+            let hidden = self.place.hidden(&store).await;
+            noted = noted.with(hidden.map(|hidden| Caveat::new(Kind::HiddenObjects, hidden)));
         }
         if self.place.cluster.is_none() {
-            print_relief_chains(&vault, &reliefs?);
+            noted = noted.with(fallback_chains(&vault, &reliefs?));
         }
-        Ok(vault)
+        Ok(noted.map(|()| vault))
+    }
+
+    /// A sheet is also a key file, which may serve other vaults. A typed fingerprint says which.
+    fn other_fingerprint(&self, vault: &Vault) -> Option<Caveat> {
+        let sheet = self.sheet.as_ref().filter(|_| vault.relief_of().is_none())?;
+        (!vault.has_fingerprint(&sheet.fingerprint)).then(|| {
+            let text = format!(
+                "this is not the cluster of the recovery sheet. The vault at {} has another \
+                 fingerprint than {}, which was written for {}. Give that address with --from. If \
+                 the file only serves as this vault's keys, delete its line `# Fingerprint`",
+                vault.store().address(),
+                sheet.path.display(),
+                sheet.address
+            );
+            let is_named = self.fingerprint.is_some() || self.is_named_by_sheet;
+            let answers = Vec::from_iter(is_named.then_some(Answer::Fingerprint));
+            Caveat::new(Kind::OtherFingerprint, text).answered_by(&answers)
+        })
     }
 }
 
@@ -456,7 +478,7 @@ impl VaultPlace {
         match &self.config_file {
             Some(path) => {
                 let what = if self.config.is_some() { "address and keys" } else { "the keys" };
-                anyhow!("{} ({what}: {})", super::describe(&error), path.display())
+                failure::reword(&error, |text| format!("{text} ({what}: {})", path.display()))
             }
             None => error,
         }
@@ -464,14 +486,14 @@ impl VaultPlace {
 }
 
 /// Mentions fallback chains of this cluster, because the newest snapshot may be in one of them.
-fn print_relief_chains(vault: &Vault, reliefs: &[Relief]) {
-    for relief in reliefs {
-        if relief.stands_for == vault.access().cluster() {
-            errln!(
-                "Snapshots that were taken while the KMS was unavailable are in a separate \
-                 fallback chain: read them with --cluster {}",
-                relief.cluster
-            );
-        }
-    }
+fn fallback_chains(vault: &Vault, reliefs: &[Relief]) -> Vec<Caveat> {
+    let own = reliefs.iter().filter(|relief| relief.stands_for == vault.access().cluster());
+    Vec::from_iter(own.map(|relief| {
+        let text = format!(
+            "snapshots that were taken while the KMS was unavailable are in a separate fallback \
+             chain: read them with --cluster {}",
+            relief.cluster
+        );
+        Caveat::new(Kind::OtherChain, text)
+    }))
 }

@@ -4,6 +4,7 @@ use super::access::CredentialsArgument;
 use super::logging::{self, LogArguments};
 use super::progress::Progress;
 use super::server::{FRAME_PURGE_DELAY_MS, restart_with_purge_delay};
+use crate::cli::legacy::ExitCode;
 use anyhow::bail;
 use clap::Args;
 use holdfast_agent::config::ConfigError;
@@ -16,7 +17,6 @@ use holdfast_agent::snapshot::RoundReport;
 use holdfast_agent::{Config, Mode, Outcome, Parts};
 use holdfast_restore::text;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::sync::Arc;
 
 /// Arguments of `holdfast agent`.
@@ -84,7 +84,11 @@ fn reload(config: &Config, file: &Path) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-pub(crate) fn run(arguments: &AgentArguments, log: &LogArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(
+    arguments: &AgentArguments,
+    log: &LogArguments,
+    outcome: &holdfast_policies::outcome::Outcome,
+) -> anyhow::Result<ExitCode> {
     restart_with_purge_delay(if arguments.once { FRAME_PURGE_DELAY_MS } else { 0 });
     let mut config = Config::load(&arguments.config)?;
     config.vault.credentials = arguments.credentials.or(config.vault.credentials)?;

@@ -1,20 +1,21 @@
 //! `holdfast backup`: one run of the agent, with its configuration or with one made of flags.
 
 use super::access::{CredentialsArgument, DEFAULT_CONFIG, connect};
+use super::contract::Output;
 use super::logging::{self, LogArguments};
-use super::store::Output;
 use super::target::{TargetArguments, path_in, user_state_directory};
 use super::{agent, creation, describe, runtime};
+use crate::cli::legacy::ExitCode;
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
 use holdfast_agent::Config;
 use holdfast_agent::config::LogConfig;
 use holdfast_agent::vaults::{self, OpenError, VaultPlace};
+use holdfast_policies::outcome::Outcome;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::ownership::create_private_folders;
 use holdfast_vault::{Vault, VaultError};
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 /// The part of the log filter that leaves out the result, which the command prints itself.
 const NO_RESULT: &str = "holdfast_agent::daemon::jobs::round=off,holdfast_agent::context=off";
@@ -52,7 +53,11 @@ pub(crate) struct BackupArguments {
     target: TargetArguments,
 }
 
-pub(crate) fn run(arguments: &BackupArguments, log: &LogArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(
+    arguments: &BackupArguments,
+    log: &LogArguments,
+    outcome: &Outcome,
+) -> anyhow::Result<ExitCode> {
     super::server::restart_with_purge_delay(super::server::FRAME_PURGE_DELAY_MS);
     let mut config = arguments.config()?;
     config.vault.credentials = arguments.credentials.or(config.vault.credentials)?;
@@ -73,7 +78,7 @@ pub(crate) fn run(arguments: &BackupArguments, log: &LogArguments) -> anyhow::Re
         None => error,
     })?;
     if arguments.output == Output::Json {
-        super::json::set(serde_json::json!({
+        crate::cli::legacy::set(serde_json::json!({
             "stored": report.stored,
             "snapshot": report.entry.number,
             "revision": report.entry.revision,

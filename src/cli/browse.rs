@@ -9,25 +9,12 @@ use holdfast_restore::select::Selected;
 pub(crate) use holdfast_restore::text::printable;
 use holdfast_vault::Vault;
 use serde_json::{Map, Value, json};
-use std::io::{BufWriter, Stdout, Write};
+use std::io::Write;
 
 /// The revision at which a snapshot is read.
 pub(crate) fn revision(vault: &Vault, selected: &Selected) -> i64 {
     let entry = vault.chain().catalogue().get(selected.number);
     selected.revision(entry.map_or(0, |entry| entry.revision))
-}
-
-/// Buffered standard output.
-pub(crate) fn output() -> BufWriter<Stdout> {
-    BufWriter::with_capacity(64 << 10, std::io::stdout())
-}
-
-/// Exits with SIGPIPE's code if the reader closed the pipe.
-pub(crate) fn written(outcome: std::io::Result<()>) -> std::io::Result<()> {
-    if outcome.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::BrokenPipe) {
-        std::process::exit(141);
-    }
-    outcome
 }
 
 /// `key` as text, and `key_base64` if the key is not UTF-8.

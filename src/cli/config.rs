@@ -3,16 +3,17 @@
 mod init;
 
 use super::access::{CredentialsArgument, DEFAULT_CONFIG, connect};
-use super::store::Output;
+use super::contract::Output;
 use super::{runtime, table::Table};
+use crate::cli::legacy::ExitCode;
 use clap::{Args, Subcommand};
 use holdfast_agent::Config;
 use holdfast_agent::daemon::checks::{Check, Report, Runner};
 use holdfast_agent::daemon::preflight::Finding;
+use holdfast_policies::outcome::Outcome;
 use holdfast_vault::store::doctor::Verdict;
 use serde_json::json;
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 /// Commands for the configuration.
 #[derive(Subcommand)]
@@ -42,7 +43,7 @@ pub(crate) struct CheckArguments {
     output: Output,
 }
 
-pub(crate) fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(command: ConfigCommand, outcome: &Outcome) -> anyhow::Result<ExitCode> {
     match command {
         ConfigCommand::Init(arguments) => init::run(&arguments),
         ConfigCommand::Check(arguments) => check(&arguments),
@@ -64,7 +65,7 @@ fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode> {
     match arguments.output {
         Output::Json => {
             let report = json!({"file": file, "findings": findings, "checked_by": runner});
-            crate::cli::json::set(serde_json::to_value(&report)?);
+            crate::cli::legacy::set(serde_json::to_value(&report)?);
         }
         Output::Table => print(&file, &findings, &runner, arguments.connect),
     }

@@ -3,6 +3,7 @@
 use super::access::connect;
 use super::fleet::sources::{CHECK_EVERY, FleetSources, path_flag};
 use super::{given_flags, input, runtime};
+use crate::cli::legacy::ExitCode;
 use anyhow::ensure;
 use clap::{Args, ValueEnum};
 use holdfast_agent::snapshot::import::import;
@@ -10,11 +11,11 @@ use holdfast_agent::vaults;
 use holdfast_console::{Backups, ExternalUrl, Level, Listen, Login, Server, Settings, Token};
 use holdfast_fleet::OpenVault;
 use holdfast_kube::layout::Layout;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::objects::keys;
 use std::io::IsTerminal;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -78,7 +79,7 @@ enum LevelName {
     Browse,
 }
 
-pub(crate) fn run(arguments: &ConsoleArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &ConsoleArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
     let allowed = Duration::from_secs(1)..=CHECK_EVERY;
     ensure!(allowed.contains(&arguments.refresh), "--refresh must be from 1s to 5m");
     let runtime = runtime()?;

@@ -9,9 +9,8 @@ use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
-pub(crate) fn run_if_requested() -> Option<ExitCode> {
+pub(crate) fn run_if_requested() -> Option<u8> {
     let mut words = std::env::args_os().skip(1).map(PathBuf::from);
     if words.next()? != Path::new("copy-program") {
         return None;
@@ -22,10 +21,10 @@ pub(crate) fn run_if_requested() -> Option<ExitCode> {
         _ => Err(io::Error::other("usage: holdfast copy-program [FILE] --to PATH")),
     };
     Some(match outcome {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(()) => 0,
         Err(error) => {
             errln!("holdfast: {error}");
-            ExitCode::FAILURE
+            1
         }
     })
 }

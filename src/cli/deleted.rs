@@ -1,15 +1,19 @@
 //! `holdfast deleted`: lists deletions of plain keys, oldest first, each with the command that
 //! undoes it.
 
-use super::browse::{key_json, output, printable, written};
+use super::browse::{key_json, printable};
+use super::contract::Output;
 use super::input::InputArguments;
 use super::kube::parse_since;
 use super::progress::Progress;
 use super::runtime;
-use super::store::Output;
+use crate::cli::legacy::ExitCode;
+use crate::cli::legacy::written;
+use crate::cli::output::data as output;
 use clap::Args;
 use holdfast_kube::deletions::{Deletion, GoneIn, Mark};
 use holdfast_kube::layout::Layout;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::past::{Past, Window};
 use holdfast_restore::point::Points;
 use holdfast_restore::revert::deleted;
@@ -17,7 +21,6 @@ use holdfast_restore::text;
 use serde_json::{Value, json};
 use std::ffi::OsString;
 use std::io::Write;
-use std::process::ExitCode;
 
 /// Arguments of `holdfast deleted`.
 #[derive(Args)]
@@ -41,9 +44,9 @@ pub(crate) struct DeletedArguments {
     backup: InputArguments,
 }
 
-pub(crate) fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &DeletedArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(async {
-        let vault = arguments.backup.open().await?.vault;
+        let vault = arguments.backup.open(crate::cli::legacy::outcome()).await?.vault;
         let (chain, progress) = (vault.chain(), Progress::reading("Reading", vault.store(), 0));
         let (points, since_ms) = (Points::find(chain).await?, arguments.since.unwrap_or(0));
         let prefix = arguments.prefix.clone().unwrap_or_default().into_encoded_bytes();
@@ -104,7 +107,7 @@ fn print(
         }
     }
     if arguments.output == Output::Json {
-        crate::cli::json::set(entries.into());
+        crate::cli::legacy::set(entries.into());
     }
     out.flush()
 }

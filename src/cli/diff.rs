@@ -1,13 +1,16 @@
 //! `holdfast diff`: the keys that differ between two states. Exit codes are those of diff(1).
 
-use super::browse::{key_json, output, printable, put, revision, written};
+use super::browse::{key_json, printable, put, revision};
+use super::contract::Output;
+use super::document::Document;
 use super::input::InputArguments;
+use super::output;
 use super::point::PointArguments;
 use super::progress::Progress;
-use super::store::Output;
 use super::{now_ms, runtime};
 use anyhow::ensure;
 use clap::Args;
+use holdfast_policies::outcome::{Caveat, Failure, Kind, Outcome};
 use holdfast_restore::browse::diff::{Change, diff};
 use holdfast_restore::browse::{KeyRange, KeyTable, join, patch};
 use holdfast_restore::point::Points;
@@ -19,9 +22,8 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::{IsTerminal, Write};
 use std::os::unix::ffi::OsStringExt;
-use std::process::ExitCode;
 
-/// From this age on, `now` is worth a warning. `status` calls a log of this age a problem.
+/// From this age on, `now` is worth a note. `status` calls a log of this age a problem.
 const OLD_MS: i64 = 3 * 60_000;
 /// The JSON document is built in memory.
 const MAX_JSON_PATCH_BYTES: usize = 64 << 20;
@@ -55,28 +57,19 @@ pub(crate) struct DiffArguments {
     output: Output,
 }
 
-pub(crate) fn run(arguments: &DiffArguments) -> ExitCode {
-    match compare(arguments) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::from(1),
-        Err(error) => {
-            super::report_failure(&error);
-            ExitCode::from(2)
-        }
-    }
-}
-
-/// Prints the differences; true if there are none.
-fn compare(arguments: &DiffArguments) -> anyhow::Result<bool> {
+pub(crate) fn run(arguments: &DiffArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     runtime()?.block_on(async {
-        let vault = arguments.backup.open().await?.vault;
+        let open_ended = [&arguments.first, &arguments.second].into_iter();
+        let open_ended = open_ended.min_by_key(|point| (point.answers().len(), point.has_time()));
+        let which = open_ended.unwrap_or(&arguments.second);
+        let vault = arguments.backup.open_for(which, outcome).await?.vault;
         let select = async |point: &PointArguments| -> anyhow::Result<(Selected, i64)> {
-            let selected = point.select(vault.chain()).await?;
+            let selected = outcome.take(point.select(vault.chain()).await?);
             let revision = revision(&vault, &selected);
             Ok((selected, revision))
         };
         let (first, second) = (select(&arguments.first).await?, select(&arguments.second).await?);
-        explain(arguments, vault.chain(), [&first, &second]).await;
+        outcome.extend(explain(arguments, vault.chain(), [&first, &second]).await);
         let progress = Progress::reading("Comparing", vault.store(), 0);
         let mut chain = vault.into_chain();
         let prefix = arguments.prefix.clone().into_vec();
@@ -95,12 +88,17 @@ fn compare(arguments: &DiffArguments) -> anyhow::Result<bool> {
             Output::Json => print_json(&changes, tables.as_ref(), [&first, &second].map(side))?,
             Output::Table => print(&changes, tables.as_ref(), arguments.raw)?,
         }
-        Ok(changes.is_empty())
+        let found = (!changes.is_empty()).then(|| Failure::Differences.because("the states differ"));
+        Ok(Document::none().failed_with(found))
     })
 }
 
 /// Says where the two states may not be what the user thinks.
-async fn explain(arguments: &DiffArguments, chain: &Chain, sides: [&(Selected, i64); 2]) {
+async fn explain(
+    arguments: &DiffArguments,
+    chain: &Chain,
+    sides: [&(Selected, i64); 2],
+) -> Option<Caveat> {
     let lineage = |selected: &Selected| Some(&chain.catalogue().get(selected.number)?.lineage_id);
     let [(first, from), (second, to)] = sides;
     let is_backwards = match lineage(first) == lineage(second) {
@@ -109,7 +107,7 @@ async fn explain(arguments: &DiffArguments, chain: &Chain, sides: [&(Selected, i
     };
     if is_backwards {
         errln!(
-            "Note: this comparison runs backwards, from revision {from} to the earlier {to}. So + \
+            "This comparison runs backwards, from revision {from} to the earlier {to}. So + \
              is a key that was deleted, and - one that was made."
         );
     }
@@ -118,26 +116,31 @@ async fn explain(arguments: &DiffArguments, chain: &Chain, sides: [&(Selected, i
     let latest = points.iter().position(|point| point.is_latest());
     let may_go_further = latest.is_some() && !chain.head().log_epochs().is_empty();
     if !(has_now || may_go_further) || Origin::of(chain) == Origin::File {
-        return;
+        return None;
     }
     // `latest` works without the log.
     let end = match Points::find(chain).await {
         Ok(points) => points.restorable.newest.map(|span| span.end()),
-        Err(error) => return errln!("WARNING: the vault may have later changes: {error}"),
+        Err(error) => {
+            return Some(Caveat::new(
+                Kind::LogUnread,
+                format!("the vault may have later changes: {error}"),
+            ));
+        }
     };
-    match (end, latest.map(|at| sides[at])) {
-        (Some(end), _) if has_now && now_ms() - end.time_ms > OLD_MS => errln!(
-            "WARNING: `now` is the vault's newest state, from {}; it has no later change",
+    let text = match (end, latest.map(|at| sides[at])) {
+        (Some(end), _) if has_now && now_ms() - end.time_ms > OLD_MS => format!(
+            "`now` is the vault's newest state, from {}; it has no later change",
             text::time(end.time_ms)
         ),
-        (Some(end), Some((selected, revision))) if !has_now && end.revision > *revision => errln!(
-            "Note: `latest` is snapshot {} (revision {revision}), but the log goes on to revision \
-             {}. Use `now` for the newest state.",
-            selected.number,
-            end.revision
+        (Some(end), Some((selected, revision))) if !has_now && end.revision > *revision => format!(
+            "`latest` is snapshot {} (revision {revision}), but the log goes on to revision {}. \
+             Use `now` for the newest state",
+            selected.number, end.revision
         ),
-        _ => {}
-    }
+        _ => return None,
+    };
+    Some(Caveat::new(Kind::EarlierState, text))
 }
 
 /// Calls `each` for the changed keys in their order, with a patch if there are `tables`.
@@ -164,23 +167,23 @@ fn for_each(
 
 fn print(changes: &Changes, tables: Option<&[KeyTable; 2]>, raw: bool) -> anyhow::Result<()> {
     let escape = std::io::stdout().is_terminal() && !raw;
-    let mut out = output();
+    let mut out = output::data();
     for_each(changes, tables, |key, change, patch| {
-        written(out.write_all(match change {
+        out.write_all(match change {
             Change::Added => b"+ ",
             Change::Removed => b"- ",
             Change::Changed => b"~ ",
-        }))?;
-        written(match escape {
+        })?;
+        match escape {
             true => put(&mut out, printable(key).as_bytes(), b'\n'),
             false => put(&mut out, key, b'\n'),
-        })?;
+        }?;
         for line in patch.unwrap_or_default().lines() {
-            written(writeln!(out, "    {line}"))?;
+            writeln!(out, "    {line}")?;
         }
         Ok(())
     })?;
-    Ok(written(out.flush())?)
+    Ok(out.flush()?)
 }
 
 fn print_json(
@@ -207,6 +210,6 @@ fn print_json(
     for (name, change) in names {
         whole[name] = Value::Array(lists.remove(&change).unwrap_or_default());
     }
-    let mut out = output();
-    Ok(written(writeln!(out, "{whole:#}").and_then(|()| out.flush()))?)
+    let mut out = output::data();
+    Ok(writeln!(out, "{whole:#}").and_then(|()| out.flush())?)
 }

@@ -1,15 +1,16 @@
 //! `holdfast doctor`: what needs care in the running etcd.
 
 use super::care::{self, ClusterArguments, Target};
-use super::store::Output;
+use super::contract::Output;
 use super::{access, now_ms, runtime};
+use crate::cli::legacy::ExitCode;
 use clap::Args;
 use holdfast_agent::care::Doctor;
 use holdfast_agent::{Config, vaults};
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::text;
 use holdfast_vault::care::{Report, Severity};
 use holdfast_vault::{agents, status};
-use std::process::ExitCode;
 use std::time::Duration;
 
 /// How long the vault may delay the answer.
@@ -30,7 +31,7 @@ pub(crate) struct DoctorArguments {
     cluster: ClusterArguments,
 }
 
-pub(crate) fn run(arguments: &DoctorArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &DoctorArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
     let Target { inspector, config, is_configured } = arguments.cluster.resolve()?;
     let (mut doctor, runtime) = (Doctor::new(inspector), runtime()?);
     let report = runtime.block_on(async {
@@ -43,7 +44,7 @@ pub(crate) fn run(arguments: &DoctorArguments) -> anyhow::Result<ExitCode> {
     // A thread may still wait for a file server.
     runtime.shutdown_background();
     match arguments.output {
-        Output::Json => crate::cli::json::set(care::as_json(&report)),
+        Output::Json => crate::cli::legacy::set(care::as_json(&report)),
         Output::Table => print(&report),
     }
     Ok(if report.needs().next().is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -1,8 +1,6 @@
 //! The documents name only commands that exist: each `holdfast …` in README.md, docs/ and etc/ is
 //! parsed by the command line itself.
 
-use super::Arguments;
-use clap::Parser;
 use clap::error::ErrorKind;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -87,7 +85,7 @@ fn the_command_line_accepts_every_documented_command() {
             let has_placeholder =
                 words.iter().any(|word| word.chars().all(|c| c.is_ascii_uppercase()));
             seen += 1;
-            let Err(error) = Arguments::try_parse_from(given) else { continue };
+            let Err(error) = super::help::command().try_get_matches_from(given) else { continue };
             let is_fine = match error.kind() {
                 ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => true,
                 ErrorKind::MissingRequiredArgument

@@ -1,18 +1,20 @@
 //! `holdfast drill`: tests a snapshot by restoring it.
 
 use super::access::VaultPlace;
+use super::contract::Output;
 use super::input::{Backup, InputArguments};
+use super::output::takes_stdout;
 use super::point::PointArguments;
 use super::progress::Progress;
 use super::runtime;
-use super::store::Output;
-use super::terminal::takes_stdout;
 use super::vault::check::{record, tell_agent};
+use crate::cli::legacy::ExitCode;
 use anyhow::{Context, ensure};
 use clap::Args;
 use holdfast_agent::config::Config;
 use holdfast_agent::daemon::socket::notify_of_findings;
 use holdfast_agent::vaults::damage;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::drill::{
     DrillRequest, History, KubernetesOptions, NO_CHECKSUM, Recorded, drill, page, page_of_error,
 };
@@ -24,7 +26,6 @@ use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::ownership::create_private_folders;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -133,7 +134,7 @@ pub(super) fn default_directory(config: Option<&Config>) -> PathBuf {
     directory
 }
 
-pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &DrillArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
     // If this process is killed, the page of an earlier drill must not stand for this one.
     if let Some(file) = &arguments.report
         && !takes_stdout(file)?
@@ -149,7 +150,9 @@ pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         let _ = arguments.write_page(&page_of_error(&super::describe(&error), super::now_ms()));
         match error.downcast_ref() {
             // Exit code 1 would say that the backup has failed its drill.
-            Some(Stopped(signal)) => Ok(holdfast_server::run::end_by_signal(signal.as_raw_value())),
+            Some(Stopped(signal)) => {
+                Ok(holdfast_server::run::end_by_signal(signal.as_raw_value()).into())
+            }
             None => Err(error),
         }
     })
@@ -178,8 +181,10 @@ async fn prove_unless_stopped(arguments: &DrillArguments) -> anyhow::Result<Exit
 
 async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
     let imports = arguments.directory.clone().unwrap_or_else(std::env::temp_dir);
-    let Backup { mut vault, place, has_checksum } =
-        arguments.backup.open_for_drill(&imports).await?;
+    let Backup { mut vault, place, has_checksum } = arguments
+        .backup
+        .open_for_drill(&arguments.which, &imports, crate::cli::legacy::outcome())
+        .await?;
     let config = place.as_ref().and_then(|place| place.config.as_ref());
     let parent = arguments.directory.clone().unwrap_or_else(|| default_directory(config));
     let agent = config.map(|config| config.state_directory.clone());
@@ -190,8 +195,9 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
     let is_present = place.as_ref().is_some_and(|place| !place.is_past());
     let (selected, is_hiding) = tokio::join!(
         arguments.which.select(vault.chain()),
-        VaultPlace::warn_of_hidden(&vault, LogSearch::Whole)
+        VaultPlace::hidden(&vault, LogSearch::Whole)
     );
+    let is_hiding = !is_hiding.caveats().is_empty(); // legacy: it printed them, and those of `selected`
     let records_damage = !arguments.no_record && is_present;
     let is_recorded = records_damage && !is_replica;
     let newest = vault.chain().catalogue().latest().map(|newest| newest.number);
@@ -201,9 +207,9 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
     }
     let selected = selected?;
     let is_newest = arguments.which.is_default()
-        || Points::find(vault.chain()).await.is_ok_and(|points| points.is_newest(&selected));
+        || Points::find(vault.chain()).await.is_ok_and(|points| points.is_newest(selected.peek()));
     let server = ServerProgram::named_or_bundled(arguments.server.as_deref());
-    let number = selected.number;
+    let number = selected.peek().number;
     let request = DrillRequest {
         selected,
         sample: arguments.sample,
@@ -213,8 +219,9 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         kubernetes: arguments.kubernetes(config),
         ..DrillRequest::new(number, server, &parent)
     };
-    let total =
-        point::open(&mut vault, &request.selected).await.map_or(0, |reader| reader.fetch_bytes());
+    let total = point::open(&mut vault, request.selected.peek())
+        .await
+        .map_or(0, |reader| reader.fetch_bytes());
     let progress = Progress::reading("Restoring", vault.store(), total);
     let mut report = drill(&mut vault, &request).await?;
     report
@@ -238,7 +245,7 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         Output::Json => {
             let mut fields = serde_json::to_value(&report)?;
             fields["cluster_name"] = vault.cluster_name().into();
-            crate::cli::json::set(fields);
+            crate::cli::legacy::set(fields);
         }
         Output::Table if vault.cluster_name().is_empty() => outln!("{report}"),
         Output::Table => outln!("{report}\n  cluster {}", vault.cluster_name()),

@@ -1,16 +1,17 @@
 //! `holdfast drills`: lists the drills of a period, and the days without one.
 
 use super::access::VaultArguments;
+use super::contract::Output;
 use super::drill::write_page;
 use super::kube::parse_since;
-use super::store::Output;
 use super::table::Table;
 use super::{now_ms, runtime};
+use crate::cli::legacy::ExitCode;
 use clap::Args;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::drill::{AgedAudit, DayResult, DrillLog, Period, page_of_aged_period};
 use holdfast_restore::text;
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::Duration;
 
 /// Arguments of `holdfast drills`.
@@ -37,10 +38,14 @@ pub(crate) struct DrillsArguments {
     vault: VaultArguments,
 }
 
-pub(crate) fn run(arguments: &DrillsArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &DrillsArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
     let period = Period::covering(arguments.since, arguments.until.unwrap_or(i64::MAX), now_ms())?;
     let audit = runtime()?.block_on(async {
-        let vault = arguments.vault.resolve()?.open().await?;
+        let vault = arguments
+            .vault
+            .resolve(crate::cli::legacy::outcome())?
+            .open(crate::cli::legacy::outcome())
+            .await?;
         let log = DrillLog::read(&vault, DrillLog::default()).await?;
         anyhow::Ok(log.aged_audit(period, arguments.max_age))
     })?;
@@ -48,7 +53,7 @@ pub(crate) fn run(arguments: &DrillsArguments) -> anyhow::Result<ExitCode> {
         write_page(file, &page_of_aged_period(&audit))?;
     }
     match arguments.output {
-        Output::Json => crate::cli::json::set(serde_json::to_value(&audit)?),
+        Output::Json => crate::cli::legacy::set(serde_json::to_value(&audit)?),
         Output::Table => print(&audit),
     }
     Ok(ExitCode::SUCCESS)
@@ -56,7 +61,7 @@ pub(crate) fn run(arguments: &DrillsArguments) -> anyhow::Result<ExitCode> {
 
 fn print(audit: &AgedAudit) {
     outln!("Drills of {}, {} (UTC)", audit.name(), audit.period);
-    super::terminal::print_for_people(&table(audit).to_string());
+    crate::cli::output::Stream::for_people().line(&table(audit).to_string());
     outln!("Drills: {}", audit.drills_summary());
     outln!("Days: {}", audit.days_summary());
     audit.recovery_summary().iter().for_each(|times| outln!("Recovery time: {times}"));

@@ -3,12 +3,14 @@
 mod diff;
 
 use super::access::VaultArguments;
+use super::contract::Output;
 use super::point::parse_past_time;
-use super::store::Output;
 use super::{runtime, table::Table};
+use crate::cli::legacy::ExitCode;
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
 use holdfast_policies::moment::Moment;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::control_plane::coverage::StoredNodes;
 use holdfast_restore::text;
 use holdfast_vault::access::sha256;
@@ -19,7 +21,6 @@ use serde_json::{Value, json};
 use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 /// Commands for the files.
 #[derive(Subcommand)]
@@ -69,7 +70,11 @@ pub(crate) struct Which {
 impl Which {
     /// The versions, and the exit code.
     async fn read(&self) -> anyhow::Result<(Vec<NodeFiles>, ExitCode)> {
-        let vault = self.vault.resolve()?.open().await?;
+        let vault = self
+            .vault
+            .resolve(crate::cli::legacy::outcome())?
+            .open(crate::cli::legacy::outcome())
+            .await?;
         let StoredNodes { current: mut nodes, mut unreadable } = match &self.time {
             Some(time) => {
                 let time_ms = time.timestamp().as_millisecond();
@@ -96,12 +101,14 @@ impl Which {
     }
 }
 
-pub(crate) fn run(command: FilesCommand) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(command: FilesCommand, outcome: &Outcome) -> anyhow::Result<ExitCode> {
     match command {
         FilesCommand::Ls { which, output } => {
             let (nodes, code) = runtime()?.block_on(which.read())?;
             match output {
-                Output::Json => crate::cli::json::set(Value::from_iter(nodes.iter().map(as_json))),
+                Output::Json => {
+                    crate::cli::legacy::set(Value::from_iter(nodes.iter().map(as_json)))
+                }
                 Output::Table => nodes.iter().for_each(print),
             }
             Ok(code)
@@ -116,7 +123,12 @@ pub(crate) fn run(command: FilesCommand) -> anyhow::Result<ExitCode> {
         FilesCommand::Diff(arguments) => runtime()?.block_on(diff::run(&arguments)),
         FilesCommand::Restore(arguments) => super::recover::restore_files(arguments),
         FilesCommand::Forget { node, vault } => runtime()?.block_on(async {
-            let commit = vault.resolve()?.open_to_write().await?.forget_files(&node).await?;
+            let commit = vault
+                .resolve(crate::cli::legacy::outcome())?
+                .open_to_write(crate::cli::legacy::outcome())
+                .await?
+                .forget_files(&node)
+                .await?;
             let commit = commit.with_context(|| format!("the vault has no files of {node:?}"))?;
             outln!("Forgot {node} (commit {commit}). If its agent runs, it stores them again.");
             Ok(ExitCode::SUCCESS)

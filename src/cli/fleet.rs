@@ -2,10 +2,11 @@
 
 pub(super) mod sources;
 
+use super::contract::Output;
 use super::status::problems_as_json;
-use super::store::Output;
 use super::table::Table;
 use super::{now_ms, runtime};
+use crate::cli::legacy::ExitCode;
 use clap::Args;
 use holdfast_fleet::{Fleet, Line, State, headline};
 use holdfast_policies::health::Outcome;
@@ -16,7 +17,6 @@ use serde_json::{Value, json};
 use sources::FleetSources;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
-use std::process::ExitCode;
 use std::time::Duration;
 
 /// After this time without an answer, the lines that are ready are printed.
@@ -35,7 +35,10 @@ pub(crate) struct FleetArguments {
     output: Output,
 }
 
-pub(crate) fn run(arguments: &FleetArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(
+    arguments: &FleetArguments,
+    outcome: &holdfast_policies::outcome::Outcome,
+) -> anyhow::Result<ExitCode> {
     let runtime = runtime()?;
     let result = runtime.block_on(async {
         let fleet = arguments.sources.start(None)?;
@@ -49,7 +52,7 @@ pub(crate) fn run(arguments: &FleetArguments) -> anyhow::Result<ExitCode> {
             Output::Table => outln!("{}.", headline(&lines)),
             Output::Json => {
                 let clusters = Vec::from_iter(lines.iter().map(as_json));
-                crate::cli::json::set(json!({"ok": is_ok, "clusters": clusters}));
+                crate::cli::legacy::set(json!({"ok": is_ok, "clusters": clusters}));
             }
         }
         Ok(if is_ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -2,12 +2,13 @@
 //! line.
 
 use super::{help, reference};
+use crate::cli::legacy::ExitCode;
 use anyhow::Context;
 use clap::Args;
 use clap_complete::Shell;
+use holdfast_policies::outcome::Outcome;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 /// What to write, and where.
 #[derive(Args)]
@@ -31,7 +32,7 @@ pub(crate) struct GenerateArguments {
 }
 
 /// Writes all that was asked for.
-pub(crate) fn run(arguments: &GenerateArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &GenerateArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
     if let Some(directory) = &arguments.man {
         std::fs::create_dir_all(directory)
             .and_then(|()| clap_mangen::generate_to(help::command(), directory))
@@ -60,8 +61,8 @@ pub(crate) fn run(arguments: &GenerateArguments) -> anyhow::Result<ExitCode> {
 fn write_completion(shell: Shell, file: &Path) -> anyhow::Result<()> {
     let mut text = Vec::new();
     clap_complete::generate(shell, &mut help::command(), "holdfast", &mut text);
-    if super::terminal::takes_stdout(file)? {
-        return Ok(super::browse::written(std::io::stdout().write_all(&text))?);
+    if super::output::takes_stdout(file)? {
+        return Ok(crate::cli::legacy::written(std::io::stdout().write_all(&text))?);
     }
     std::fs::write(file, text).with_context(|| format!("cannot write {}", file.display()))
 }

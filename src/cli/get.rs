@@ -1,18 +1,20 @@
 //! `holdfast get`: prints a key's value from a snapshot, without a restore.
 
-use super::browse::{etcdctl_json, output, printable, put, revision, written};
+use super::browse::{etcdctl_json, printable, put, revision};
+use super::document::Document;
 use super::input::InputArguments;
+use super::output;
 use super::point::PointArguments;
 use super::progress::Progress;
 use super::runtime;
 use clap::{Args, ValueEnum};
+use holdfast_policies::outcome::{Failure, Outcome};
 use holdfast_restore::browse::{KeyEntry, Listing, Values, get, list};
 use holdfast_restore::point;
 use serde_json::json;
 use std::ffi::OsString;
 use std::io::{IsTerminal, Write};
 use std::os::unix::ffi::OsStringExt;
-use std::process::ExitCode;
 
 /// Arguments of `holdfast get`.
 #[derive(Args)]
@@ -42,14 +44,14 @@ enum OutputFormat {
     Json,
 }
 
-pub(crate) fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &GetArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let key = arguments.key.clone().into_vec();
     let default = if arguments.prefix { OutputFormat::Simple } else { OutputFormat::Value };
     let format = arguments.output.unwrap_or(default);
     let format = if arguments.print_value_only { OutputFormat::Value } else { format };
     runtime()?.block_on(async {
-        let mut vault = arguments.backup.open().await?.vault;
-        let selected = arguments.which.select(vault.chain()).await?;
+        let mut vault = arguments.backup.open_for(&arguments.which, outcome).await?.vault;
+        let selected = outcome.take(arguments.which.select(vault.chain()).await?);
         let revision = revision(&vault, &selected);
         let count = if arguments.prefix {
             let reader = point::open(&mut vault, &selected).await?;
@@ -61,9 +63,9 @@ pub(crate) fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
             let printed = list(&reader, listing, move |entry| match entry {
                 Some(entry) => {
                     drop(progress.take());
-                    written(printer.entry(&entry))
+                    printer.entry(&entry)
                 }
-                None => written(printer.end()),
+                None => printer.end(),
             });
             printed.await?
         } else {
@@ -72,21 +74,23 @@ pub(crate) fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
             let found = get(&mut chain, &selected, &key).await?;
             drop(progress);
             let mut printer = Printer::new(format, revision, false);
-            found.iter().try_for_each(|entry| written(printer.entry(entry)))?;
-            written(printer.end())?;
+            found.iter().try_for_each(|entry| printer.entry(entry))?;
+            printer.end()?;
             u64::from(found.is_some())
         };
         if count > 0 {
-            return Ok(ExitCode::SUCCESS);
+            return Ok(Document::none());
         }
         let what = if arguments.prefix { "no key begins with" } else { "no such key:" };
         let (number, key) = (selected.number, printable(&key));
-        anyhow::bail!("{what} {key} in snapshot {number} (revision {revision})")
+        let message = format!("{what} {key} in snapshot {number} (revision {revision})");
+        let document = Document::object(json!({"header": {"revision": revision}}));
+        Ok(document.failed_with(Some(Failure::NotFound.because(message))))
     })
 }
 
 struct Printer {
-    out: std::io::BufWriter<std::io::Stdout>,
+    out: std::io::BufWriter<output::Data>,
     format: OutputFormat,
     revision: i64,
     count: u64,
@@ -97,7 +101,7 @@ struct Printer {
 impl Printer {
     fn new(format: OutputFormat, revision: i64, several: bool) -> Printer {
         let newline = several || format == OutputFormat::Simple || std::io::stdout().is_terminal();
-        Printer { out: output(), format, revision, count: 0, newline }
+        Printer { out: output::data(), format, revision, count: 0, newline }
     }
 
     fn entry(&mut self, entry: &KeyEntry) -> std::io::Result<()> {
@@ -122,11 +126,8 @@ impl Printer {
     }
 
     fn end(&mut self) -> std::io::Result<()> {
-        if self.format == OutputFormat::Json {
-            match self.count {
-                0 => super::json::set(json!({"header": {"revision": self.revision}})),
-                count => writeln!(self.out, "],\"count\":{count}}}")?,
-            }
+        if self.format == OutputFormat::Json && self.count > 0 {
+            writeln!(self.out, "],\"count\":{}}}", self.count)?;
         }
         self.out.flush()
     }

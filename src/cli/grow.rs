@@ -2,16 +2,17 @@
 
 use super::restore::member::TlsArguments;
 use super::runtime;
+use crate::cli::legacy::ExitCode;
 use anyhow::{Context, bail};
 use clap::Args;
 use holdfast_agent::etcd::survey::{client_config, read_password};
 use holdfast_api::client::{ClientConfig, Pem, Tls};
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::grow::{
     self, AskOperator, GrowDeadlines, GrowRequest, MemberStart, NewMember,
 };
 use holdfast_restore::node::Node;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 
 /// Arguments of `holdfast grow`.
@@ -117,7 +118,7 @@ impl GrowArguments {
     }
 }
 
-pub(crate) fn run(arguments: &GrowArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &GrowArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
     let (client, members) = (arguments.connection()?, members(arguments)?);
     for member in &members {
         super::urls::check_peer_urls(&member.peer_urls, &member.client_urls, &client.endpoints)?;

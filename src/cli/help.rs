@@ -2,7 +2,8 @@
 
 mod hints;
 
-use super::{Arguments, json, terminal};
+use super::contract::{self, Contract};
+use super::{Arguments, finish, output, terminal};
 use clap::{Command, CommandFactory, FromArgMatches};
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -26,7 +27,7 @@ const FIRST_STEPS: [&str; 3] = ["backup", "snapshots", "drill"];
 
 /// The definition of the command line, with all of its help.
 pub(super) fn command() -> Command {
-    let command = Arguments::command();
+    let command = contract::with_options(Arguments::command(), "");
     let (header, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
     let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
     _ = writeln!(template, "\n{header}What has happened, and which command:{header:#}");
@@ -74,26 +75,33 @@ fn with_examples(command: Command, path: &str) -> Command {
 }
 
 /// Parses the command line. For help or a wrong line, it prints that and ends the process.
-pub(crate) fn parse() -> Arguments {
-    let parsed = command().try_get_matches();
-    json::read_format(parsed.as_ref().ok());
-    parsed.and_then(|found| Arguments::from_arg_matches(&found)).unwrap_or_else(|error| {
-        let error = hints::improve(error, &command());
-        if error.use_stderr() {
-            json::set_error(error.to_string().split("\n\n").next().unwrap_or_default().trim());
-            json::print(false);
-        }
-        let (width, mut stream): (_, Box<dyn std::io::Write>) = match error.use_stderr() {
-            true => (terminal::width(std::io::stderr()), Box::new(anstream::stderr())),
-            false => (terminal::width(std::io::stdout()), Box::new(anstream::stdout())),
-        };
-        let (Some(width), text) = (width, error.render()) else { error.exit() };
-        for (plain, styled) in text.to_string().lines().zip(text.ansi().to_string().lines()) {
-            let wrapped = terminal::wrap(plain, width);
-            _ = writeln!(stream, "{}", if wrapped == plain { styled } else { &wrapped });
-        }
-        std::process::exit(error.exit_code())
-    })
+pub(crate) fn parse() -> (Arguments, Contract) {
+    let read = |found| Ok((Arguments::from_arg_matches(&found)?, Contract::of(&found)));
+    let (arguments, contract) =
+        command().try_get_matches().and_then(read).unwrap_or_else(|error| {
+            let error = hints::improve(error, &command());
+            if error.use_stderr() && contract::asks_for_json() {
+                let text = error.to_string();
+                finish::print_usage_error(text.split("\n\n").next().unwrap_or_default().trim());
+            }
+            let (width, mut stream): (_, Box<dyn std::io::Write>) = match error.use_stderr() {
+                true => (terminal::width(std::io::stderr()), Box::new(anstream::stderr())),
+                false => (terminal::width(std::io::stdout()), Box::new(anstream::stdout())),
+            };
+            let (Some(width), text) = (width, error.render()) else { error.exit() };
+            for (plain, styled) in text.to_string().lines().zip(text.ansi().to_string().lines()) {
+                let wrapped = terminal::wrap(plain, width);
+                _ = writeln!(stream, "{}", if wrapped == plain { styled } else { &wrapped });
+            }
+            std::process::exit(error.exit_code())
+        });
+    if contract.is_json {
+        output::reserve_stdout();
+    }
+    if contract.is_quiet {
+        output::hold();
+    }
+    (arguments, contract)
 }
 
 #[cfg(test)]

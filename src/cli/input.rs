@@ -3,9 +3,11 @@
 //! A file is imported into a temporary vault, so that a command reads both in the same way.
 
 use super::access::{VaultArguments, VaultPlace};
+use super::point::PointArguments;
 use anyhow::bail;
 use clap::Args;
 use holdfast_agent::snapshot::import::{Import, import};
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::text;
 use holdfast_vault::Vault;
 use std::path::{Path, PathBuf};
@@ -38,40 +40,54 @@ pub(crate) struct Backup {
     pub(crate) has_checksum: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
-    Read,
-    Restore,
-    Drill,
+#[derive(Clone, Copy)]
+enum Purpose<'a> {
+    Inventory,
+    Read(&'a PointArguments),
+    Drill(&'a PointArguments),
 }
 
 impl InputArguments {
-    /// Opens the vault, or imports the file.
-    pub(crate) async fn open(&self) -> anyhow::Result<Backup> {
-        self.open_in(&std::env::temp_dir(), Purpose::Read).await
+    /// Opens the vault, or imports the file, for a command that lists what it holds.
+    pub(crate) async fn open(&self, outcome: &Outcome) -> anyhow::Result<Backup> {
+        self.open_in(&std::env::temp_dir(), Purpose::Inventory, outcome).await
     }
 
-    /// The same for a command that puts the data into a cluster or a file.
-    pub(crate) async fn open_to_restore(&self) -> anyhow::Result<Backup> {
-        self.open_in(&std::env::temp_dir(), Purpose::Restore).await
+    /// Opens it for a command that reads the state `which`, or the history up to it.
+    pub(crate) async fn open_for(
+        &self,
+        which: &PointArguments,
+        outcome: &Outcome,
+    ) -> anyhow::Result<Backup> {
+        self.open_in(&std::env::temp_dir(), Purpose::Read(which), outcome).await
     }
 
-    /// The same for a drill, with the temporary files in `directory`.
-    pub(crate) async fn open_for_drill(&self, directory: &Path) -> anyhow::Result<Backup> {
-        self.open_in(directory, Purpose::Drill).await
+    /// Opens it for a drill of the state `which`, with the temporary files in `directory`.
+    pub(crate) async fn open_for_drill(
+        &self,
+        which: &PointArguments,
+        directory: &Path,
+        outcome: &Outcome,
+    ) -> anyhow::Result<Backup> {
+        self.open_in(directory, Purpose::Drill(which), outcome).await
     }
 
-    async fn open_in(&self, directory: &Path, purpose: Purpose) -> anyhow::Result<Backup> {
+    async fn open_in(
+        &self,
+        directory: &Path,
+        purpose: Purpose<'_>,
+        outcome: &Outcome,
+    ) -> anyhow::Result<Backup> {
         if let Some(Import { vault, has_checksum, .. }) =
-            self.file.import(&self.vault, directory).await?
+            self.file.import(&self.vault, directory, outcome).await?
         {
             return Ok(Backup { vault, place: None, has_checksum });
         }
-        let mut place = self.vault.resolve()?;
-        place.is_drilled = purpose == Purpose::Drill;
+        let mut place = self.vault.resolve(outcome)?;
+        place.is_drilled = matches!(purpose, Purpose::Drill(_));
         let vault = match purpose {
-            Purpose::Restore => place.open_to_restore().await?,
-            Purpose::Read | Purpose::Drill => place.open().await?,
+            Purpose::Inventory => place.open(outcome).await?,
+            Purpose::Read(which) | Purpose::Drill(which) => place.open_for(which, outcome).await?,
         };
         Ok(Backup { vault, place: Some(place), has_checksum: true })
     }
@@ -88,6 +104,7 @@ impl FileArgument {
         &self,
         vault: &VaultArguments,
         directory: &Path,
+        outcome: &Outcome,
     ) -> anyhow::Result<Option<Import>> {
         let Some(path) = &self.file else { return Ok(None) };
         if let Some(flag) = vault.typed_flag() {

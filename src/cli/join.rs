@@ -7,9 +7,11 @@ use super::grow::EtcdArguments;
 use super::progress::{self, Progress};
 use super::restore::member::TlsArguments;
 use super::{now_ms, runtime, server};
+use crate::cli::legacy::ExitCode;
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use holdfast_core::bootstrap::MemberDirs;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::grow::join::Join;
 use holdfast_restore::grow::{ClusterQuota, GrowError, GrowEvent, MemberStart, NewMember};
 use holdfast_restore::node::Node;
@@ -28,7 +30,6 @@ use holdfast_server::run::{Boot, Started};
 use holdfast_server::tls::ServerTls;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::oneshot;
@@ -159,7 +160,7 @@ impl Launch<'_> {
     }
 }
 
-pub(crate) fn run(arguments: &JoinArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &JoinArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
     server::keep_returning_memory();
     let JoinArguments { name, peer_urls, client_urls, .. } = arguments;
     let (name, peer_urls, client_urls) = (name.clone(), peer_urls.clone(), client_urls.clone());
@@ -260,7 +261,7 @@ fn serve(
     // No promotion may be asked for from here on.
     drop(cancel);
     let _ = thread.join();
-    has_joined.load(Ordering::Relaxed).then_some(code)
+    has_joined.load(Ordering::Relaxed).then_some(code.into())
 }
 
 /// The bundled server, which ends when the join gives a verdict.

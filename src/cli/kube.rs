@@ -13,6 +13,7 @@ use super::access::connect;
 use super::input::{Backup, InputArguments};
 use super::progress::Progress;
 use super::{given_flags, runtime};
+use crate::cli::legacy::ExitCode;
 use anyhow::ensure;
 use clap::{Args, Subcommand};
 use holdfast_kube::keyring::Reason;
@@ -24,6 +25,7 @@ use holdfast_kube::selector::Selector;
 use holdfast_kube::state::Reader;
 use holdfast_kube::{Object, ReadError, State};
 use holdfast_policies::moment::MomentError;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::objects::state::{self, Draft};
 use holdfast_restore::objects::{keys, search};
 use holdfast_restore::past::STALE_MS;
@@ -31,7 +33,6 @@ use holdfast_restore::select::Selected;
 use holdfast_vault::Vault;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 /// The most problems of one sort that are printed.
 const MOST_PRINTED: usize = 10;
@@ -55,7 +56,7 @@ pub(crate) enum KubeCommand {
     Serve(serve::ServeArguments),
 }
 
-pub(crate) fn run(command: &KubeCommand) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(command: &KubeCommand, outcome: &Outcome) -> anyhow::Result<ExitCode> {
     if matches!(command, KubeCommand::Deleted(_) | KubeCommand::Undelete(_)) {
         super::server::restart_with_purge_delay(super::server::FRAME_PURGE_DELAY_MS);
     }
@@ -64,10 +65,7 @@ pub(crate) fn run(command: &KubeCommand) -> anyhow::Result<ExitCode> {
         match command {
             KubeCommand::Get(arguments) => Box::pin(get::run(arguments)).await,
             KubeCommand::Log(arguments) => Box::pin(log::run(arguments)).await,
-            KubeCommand::Diff(arguments) => Box::pin(diff::run(arguments)).await.or_else(|error| {
-                super::report_failure(&error);
-                Ok(ExitCode::from(2))
-            }),
+            KubeCommand::Diff(arguments) => Box::pin(diff::run(arguments)).await,
             KubeCommand::Deleted(arguments) => Box::pin(deleted::run(arguments)).await,
             KubeCommand::Undelete(arguments) => Box::pin(undelete::run(arguments)).await,
             KubeCommand::Revert(arguments) => Box::pin(revert::run(arguments)).await,
@@ -101,11 +99,11 @@ struct Source {
 
 impl SourceArguments {
     async fn open(&self) -> anyhow::Result<Source> {
-        self.decoding(self.backup.open()).await
+        self.decoding(self.backup.open(crate::cli::legacy::outcome())).await
     }
 
     async fn open_to_restore(&self) -> anyhow::Result<Source> {
-        self.decoding(self.backup.open_to_restore()).await
+        self.decoding(self.backup.open(crate::cli::legacy::outcome())).await
     }
 
     async fn decoding(

@@ -1,10 +1,13 @@
 //! `holdfast log`: lists the changes of a key, or of the keys with a prefix, newest first.
 
-use super::browse::{key_json, printable, written};
+use super::browse::{key_json, printable};
+use super::contract::Output;
 use super::input::InputArguments;
 use super::runtime;
-use super::store::Output;
+use crate::cli::legacy::ExitCode;
+use crate::cli::legacy::written;
 use clap::Args;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::browse::{KeyChange, KeyHistory, Keys};
 use holdfast_restore::point::Points;
 use holdfast_restore::text;
@@ -15,7 +18,6 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io::{Write, stdout};
 use std::num::NonZeroU64;
-use std::process::ExitCode;
 use std::sync::Arc;
 
 /// The most changes of a prefix that are listed from one snapshot; about 100 MiB of memory.
@@ -51,9 +53,12 @@ impl KeyLogArguments {
     }
 }
 
-pub(crate) fn run(arguments: &KeyLogArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &KeyLogArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(async {
-        let (vault, key) = (arguments.backup.open().await?.vault, arguments.key.as_encoded_bytes());
+        let (vault, key) = (
+            arguments.backup.open(crate::cli::legacy::outcome()).await?.vault,
+            arguments.key.as_encoded_bytes(),
+        );
         let restorable = Points::find(vault.chain()).await?.restorable;
         let mut history = KeyHistory::new(vault.chain(), &restorable, arguments.keys())
             .with_limit(MAX_SNAPSHOT_CHANGES);

@@ -1,12 +1,15 @@
 //! `holdfast ls`: lists the keys of a snapshot, without a restore.
 
-use super::browse::{key_json, output, printable, put, written};
+use super::browse::{key_json, printable, put};
+use super::contract::Output;
+use super::document::Document;
 use super::input::InputArguments;
+use super::output;
 use super::point::PointArguments;
 use super::progress::Progress;
 use super::runtime;
-use super::store::Output;
 use clap::Args;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::browse::{KeyEntry, Listing, Values, list, value_hint};
 use holdfast_restore::point;
 use holdfast_restore::text;
@@ -14,7 +17,6 @@ use serde_json::{Value, json};
 use std::ffi::OsString;
 use std::io::{IsTerminal, Write};
 use std::os::unix::ffi::OsStringExt;
-use std::process::ExitCode;
 
 /// Arguments of `holdfast ls`.
 #[derive(Args)]
@@ -40,17 +42,17 @@ pub(crate) struct LsArguments {
     output: Output,
 }
 
-pub(crate) fn run(arguments: &LsArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &LsArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     runtime()?.block_on(async {
-        let mut vault = arguments.backup.open().await?.vault;
-        let selected = arguments.which.select(vault.chain()).await?;
+        let mut vault = arguments.backup.open_for(&arguments.which, outcome).await?.vault;
+        let selected = outcome.take(arguments.which.select(vault.chain()).await?);
         let reader = point::open(&mut vault, &selected).await?;
         let prefix = arguments.prefix.clone().into_vec();
         let listing = Listing { prefix, up_to: selected.trim_to, values: Values::Start };
         let total = reader.fetch_bytes();
         let mut progress = Some(Progress::reading("Reading", vault.store(), total));
         let mut printer = Printer {
-            out: output(),
+            out: output::data(),
             json: arguments.output == Output::Json,
             long: arguments.long,
             end: if arguments.null { b'\0' } else { b'\n' },
@@ -59,18 +61,18 @@ pub(crate) fn run(arguments: &LsArguments) -> anyhow::Result<ExitCode> {
         };
         let printed = list(&reader, listing, move |entry| {
             drop(progress.take());
-            written(match entry {
+            match entry {
                 Some(entry) => printer.entry(&entry),
                 None => printer.end(),
-            })
+            }
         });
         printed.await?;
-        Ok(ExitCode::SUCCESS)
+        Ok(Document::none())
     })
 }
 
 struct Printer {
-    out: std::io::BufWriter<std::io::Stdout>,
+    out: std::io::BufWriter<output::Data>,
     json: bool,
     long: bool,
     end: u8,

@@ -1,7 +1,8 @@
 //! `holdfast member`: looks at a member of `holdfast run`, and answers its questions.
 
+use super::contract::Output;
 use super::point::{ahead_of_clock, parse_past_time, refuse_future};
-use super::store::Output;
+use crate::cli::legacy::ExitCode;
 use anyhow::{bail, ensure};
 use clap::{Args, Subcommand};
 use holdfast_agent::Config;
@@ -9,8 +10,8 @@ use holdfast_agent::vaults::VaultPlace;
 use holdfast_appliance::Source;
 use holdfast_appliance::commands::{Report, Request, ask};
 use holdfast_policies::moment::Moment;
+use holdfast_policies::outcome::Outcome;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -93,7 +94,7 @@ impl RecoverArguments {
     }
 }
 
-pub(crate) fn run(command: &MemberCommand) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(command: &MemberCommand, outcome: &Outcome) -> anyhow::Result<ExitCode> {
     let (config, request) = match command {
         MemberCommand::Status { config, .. } => (config, Request::Status),
         MemberCommand::Recover(arguments) => (&arguments.config, arguments.request()),
@@ -114,7 +115,7 @@ pub(crate) fn run(command: &MemberCommand) -> anyhow::Result<ExitCode> {
         if let MemberCommand::Status { output, .. } = command {
             match output {
                 Output::Table => outln!("{before}"),
-                Output::Json => crate::cli::json::set(serde_json::to_value(&before)?),
+                Output::Json => crate::cli::legacy::set(serde_json::to_value(&before)?),
             }
             return Ok(if before.serves { ExitCode::SUCCESS } else { ExitCode::FAILURE });
         }

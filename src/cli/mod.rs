@@ -5,7 +5,7 @@
 //! exception.
 
 #[macro_use]
-pub(crate) mod terminal;
+pub(crate) mod output;
 
 pub(crate) mod access;
 mod agent;
@@ -13,18 +13,23 @@ mod backup;
 mod browse;
 mod care;
 mod config;
+mod consent;
 mod console;
+mod contract;
 pub(crate) mod copy_program;
 mod creation;
 mod deleted;
 mod diff;
 mod doctor;
+mod document;
 #[cfg(test)]
 mod documents;
 mod drill;
 mod drills;
 mod etcdctl;
+mod failure;
 mod files;
+mod finish;
 mod fleet;
 mod generate;
 mod get;
@@ -33,8 +38,8 @@ pub(crate) mod help;
 mod input;
 mod intervals;
 mod join;
-pub(crate) mod json;
 mod kube;
+pub(crate) mod legacy;
 mod log;
 pub(crate) mod logging;
 mod ls;
@@ -58,6 +63,7 @@ mod status;
 mod store;
 mod table;
 mod target;
+mod terminal;
 pub(crate) mod tools;
 mod top;
 mod urls;
@@ -65,9 +71,11 @@ mod vault;
 
 use anyhow::Context;
 use clap::{Parser, Subcommand};
+use document::Document;
+pub(crate) use finish::finish;
 pub(crate) use holdfast_appliance::describe;
+use holdfast_policies::outcome::Outcome;
 use holdfast_vault::format::hex;
-use std::process::ExitCode;
 
 /// Backup, restore and disaster recovery for etcd and the Kubernetes control planes in it.
 #[derive(Parser)]
@@ -163,59 +171,60 @@ pub(crate) enum Command {
     Utl(tools::ToolArguments),
 }
 
+/// How a command has ended.
+pub(crate) enum Ended {
+    /// One of ours, with its result.
+    Own(anyhow::Result<Document>),
+    /// One of etcd's programs, with upstream's exit code.
+    Tool(u8),
+}
+
 /// Starts logging and runs a command.
-pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn dispatch(arguments: Arguments, outcome: &Outcome) -> Ended {
     let Arguments { log, command } = arguments;
     // The agent starts logging itself, because its configuration says how.
     if !matches!(command, Command::Agent(_) | Command::Backup(_) | Command::Run(_)) {
         logging::start(&log, None);
     }
-    match command {
-        Command::Backup(arguments) => backup::run(&arguments, &log),
-        Command::Setup(arguments) => setup::run(&arguments),
-        Command::Recover(arguments) => recover::run(&arguments),
-        Command::Salvage(arguments) => salvage::run(&arguments),
-        Command::Kube(command) => kube::run(&command),
-        Command::Files(command) => files::run(command),
-        Command::Agent(arguments) => agent::run(&arguments, &log),
-        Command::Snapshots(arguments) => snapshots::run(&arguments),
-        Command::Status(arguments) => status::run(&arguments),
-        Command::Fleet(arguments) => fleet::run(&arguments),
-        Command::Console(arguments) => console::run(&arguments),
-        Command::Doctor(arguments) => doctor::run(&arguments),
-        Command::Top(arguments) => top::run(&arguments),
-        Command::Reclaim(arguments) => reclaim::run(&arguments),
-        Command::Get(arguments) => get::run(&arguments),
-        Command::Ls(arguments) => ls::run(&arguments),
-        Command::Deleted(arguments) => deleted::run(&arguments),
-        Command::Diff(arguments) => Ok(diff::run(&arguments)),
-        Command::Log(arguments) => log::run(&arguments),
-        Command::Restore(arguments) => restore::run(&arguments),
-        Command::Revert(arguments) => revert::run(&arguments),
-        Command::Undo(arguments) => restore::undo(&arguments),
-        Command::Grow(arguments) => grow::run(&arguments),
-        Command::Join(arguments) => join::run(&arguments),
-        Command::Drill(arguments) => drill::run(&arguments),
-        Command::Drills(arguments) => drills::run(&arguments),
-        Command::Run(arguments) => run::run(&arguments, &log),
-        Command::Member(command) => member::run(&command),
-        Command::Vault(command) => vault::run(command),
-        Command::Config(command) => config::run(command),
-        Command::Store(command) => store::run(command),
-        Command::Generate(arguments) => generate::run(&arguments),
+    Ended::Own(match command {
+        Command::Backup(arguments) => backup::run(&arguments, &log, outcome),
+        Command::Setup(arguments) => setup::run(&arguments, outcome),
+        Command::Recover(arguments) => recover::run(&arguments, outcome),
+        Command::Salvage(arguments) => salvage::run(&arguments, outcome),
+        Command::Kube(command) => kube::run(&command, outcome),
+        Command::Files(command) => files::run(command, outcome),
+        Command::Agent(arguments) => agent::run(&arguments, &log, outcome),
+        Command::Snapshots(arguments) => snapshots::run(&arguments, outcome),
+        Command::Status(arguments) => status::run(&arguments, outcome),
+        Command::Fleet(arguments) => fleet::run(&arguments, outcome),
+        Command::Console(arguments) => console::run(&arguments, outcome),
+        Command::Doctor(arguments) => doctor::run(&arguments, outcome),
+        Command::Top(arguments) => top::run(&arguments, outcome),
+        Command::Reclaim(arguments) => reclaim::run(&arguments, outcome),
+        Command::Get(arguments) => get::run(&arguments, outcome),
+        Command::Ls(arguments) => ls::run(&arguments, outcome),
+        Command::Deleted(arguments) => deleted::run(&arguments, outcome),
+        Command::Diff(arguments) => diff::run(&arguments, outcome),
+        Command::Log(arguments) => log::run(&arguments, outcome),
+        Command::Restore(arguments) => restore::run(&arguments, outcome),
+        Command::Revert(arguments) => revert::run(&arguments, outcome),
+        Command::Undo(arguments) => restore::undo(&arguments, outcome),
+        Command::Grow(arguments) => grow::run(&arguments, outcome),
+        Command::Join(arguments) => join::run(&arguments, outcome),
+        Command::Drill(arguments) => drill::run(&arguments, outcome),
+        Command::Drills(arguments) => drills::run(&arguments, outcome),
+        Command::Run(arguments) => run::run(&arguments, &log, outcome),
+        Command::Member(command) => member::run(&command, outcome),
+        Command::Vault(command) => vault::run(command, outcome),
+        Command::Config(command) => config::run(command, outcome),
+        Command::Store(command) => store::run(command, outcome),
+        Command::Generate(arguments) => generate::run(&arguments, outcome),
         // `main` runs these before clap parses, unless one of our options stands before the
         // command.
-        Command::Server(arguments) => Ok(server::run(&arguments.arguments)),
-        Command::Ctl(arguments) => Ok(tools::ctl(&arguments)),
-        Command::Utl(arguments) => Ok(tools::utl(&arguments)),
-    }
-}
-
-/// Tells people, and with `-o json` also programs, why a command has failed.
-pub(crate) fn report_failure(error: &anyhow::Error) {
-    let message = holdfast_agent::config::sandbox::explain(describe(error));
-    errln!("holdfast: {message}");
-    json::set_error(&message);
+        Command::Server(arguments) => return Ended::Tool(server::run(&arguments.arguments)),
+        Command::Ctl(arguments) => return Ended::Tool(tools::ctl(&arguments)),
+        Command::Utl(arguments) => return Ended::Tool(tools::utl(&arguments)),
+    })
 }
 
 /// The runtime for one command. Two workers are enough: heavy work runs on blocking threads.

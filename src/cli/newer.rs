@@ -2,107 +2,77 @@
 
 use super::access::VaultPlace;
 use super::point::PointArguments;
-use super::replicas;
+use super::{failure, replicas};
 use futures::future::OptionFuture;
 use holdfast_agent::log::last_spooled_revision;
 use holdfast_agent::vaults;
 use holdfast_agent::vaults::candidates::{Collected, Places, collect};
 use holdfast_policies::choice::{Candidate, Holder};
+use holdfast_policies::outcome::{Caveat, Kind, Noted};
 use holdfast_restore::candidates::{default_state, find_default_state, prefer_whole};
-use holdfast_restore::note::Note;
-use holdfast_restore::point;
 use holdfast_restore::select::Selected;
 use holdfast_vault::Vault;
 use holdfast_vault::restorable::RecoveryPoint;
 use std::path::Path;
 
-/// The selected state.
-pub(super) struct Chosen {
-    pub(super) selected: Selected,
-    /// What may hold more of what was asked for, the furthest first.
-    pub(super) objections: Vec<Candidate>,
+/// Selects the state that `which` names. `place`: `None` for a file.
+pub(super) async fn select(
+    backup: (&Vault, Option<&VaultPlace>),
+    which: &PointArguments,
+) -> anyhow::Result<Noted<Selected>> {
+    Ok(select_among(backup, which).await?.0)
 }
 
-impl Chosen {
-    /// Selects the state that `which` names, and prints its warnings. `place`: `None` for a file.
-    pub(super) async fn select(
-        (vault, place): (&Vault, Option<&VaultPlace>),
-        which: &PointArguments,
-    ) -> anyhow::Result<Chosen> {
-        which.refuse_future(vault.chain()).await?;
-        let selecting = which.select(vault.chain());
-        let Some(place) = place else {
-            return Ok(Chosen { selected: selecting.await?, objections: Vec::new() });
-        };
-        let (others, state_directory) = elsewhere(place)?;
-        let places = Places::new(&place.place, &others, replicas::TIMEOUT);
-        let spooled = state_directory.map(|directory| last_spooled_revision(directory, vault));
-        let spooled = async { OptionFuture::from(spooled).await.flatten() };
-        if which.is_default() {
-            let mut printed = Vec::new();
-            let own = async {
-                let newest = selecting.await?;
-                printed.clone_from(&newest.notes);
-                anyhow::Ok(default_state(vault, newest).await?)
-            };
-            let collected = collect(vault, &places, own, spooled).await?;
-            print_new_warnings(&collected.state.selected, &printed);
-            return Ok(Chosen::with_others(collected.state.selected.clone(), &collected, true));
-        }
-        let selecting = async {
-            let chosen = selecting.await?;
-            let printed = chosen.notes.clone();
-            let selected = prefer_whole(vault, chosen, !which.names_snapshot()).await?;
-            print_new_warnings(&selected, &printed);
-            anyhow::Ok(selected)
-        };
-        let has_others = !others.is_empty() || state_directory.is_some();
-        let looking = (has_others && which.may_reach_beyond())
-            .then(|| collect(vault, &places, find_default_state(vault), spooled));
-        let (selected, collected) = tokio::join!(selecting, OptionFuture::from(looking));
-        let matters = |collected: &Collected| {
-            let (revision, time_ms) =
-                (collected.state.candidate.position.revision, collected.state.time_ms);
-            which.reaches_beyond(RecoveryPoint { revision, time_ms })
-        };
-        Ok(match collected.and_then(Result::ok).filter(matters) {
-            Some(collected) => {
-                // A selection that fails needs these warnings most.
-                let chosen = Chosen::with_others(Selected::default(), &collected, false);
-                let mut selected = selected?;
-                selected.notes.extend(chosen.selected.notes);
-                Chosen { selected, ..chosen }
-            }
-            None => Chosen { selected: selected?, objections: Vec::new() },
-        })
+/// Like [`select`], but also gives what may hold more than that state, the furthest first. A
+/// recovery compares the members with those.
+pub(super) async fn select_among(
+    (vault, place): (&Vault, Option<&VaultPlace>),
+    which: &PointArguments,
+) -> anyhow::Result<(Noted<Selected>, Vec<Candidate>)> {
+    which.refuse_future(vault.chain()).await?;
+    let selecting = which.select(vault.chain());
+    let Some(place) = place else { return Ok((selecting.await?, Vec::new())) };
+    let (others, state_directory) = elsewhere(place)?;
+    let places = Places::new(&place.place, &others, replicas::TIMEOUT);
+    let spooled = state_directory.map(|directory| last_spooled_revision(directory, vault));
+    let spooled = async { OptionFuture::from(spooled).await.flatten() };
+    if which.is_default() {
+        let own = async { anyhow::Ok(default_state(vault, selecting.await?).await?) };
+        let collected = collect(vault, &places, own, spooled).await?;
+        let (caveats, newer) = newer(&collected, true);
+        return Ok((collected.state.selected.with(caveats), newer));
     }
-
-    /// The vault's own losses are among the warnings of its state already.
-    fn with_others(mut selected: Selected, collected: &Collected, is_default: bool) -> Chosen {
-        let is_own =
-            |one: &Candidate| matches!(one.holder, Holder::Vault | Holder::IncompleteSnapshot);
-        let mut objections = collected.objections();
-        objections.retain(|objection| is_default || !is_own(objection));
-        let others = objections.iter().copied().filter(|other| other.holder != Holder::Vault);
-        for other in others.chain(collected.unreachable()) {
-            let warning = Note::warning(&other.text);
-            errln!("{warning}");
-            selected.notes.push(warning);
-        }
-        Chosen { selected, objections: objections.into_iter().cloned().collect() }
+    let selecting =
+        async { anyhow::Ok(prefer_whole(vault, selecting.await?, !which.names_snapshot()).await?) };
+    let has_others = !others.is_empty() || state_directory.is_some();
+    let looking = (has_others && which.may_reach_beyond())
+        .then(|| collect(vault, &places, find_default_state(vault), spooled));
+    let (selected, collected) = tokio::join!(selecting, OptionFuture::from(looking));
+    let matters = |collected: &Collected| {
+        let (revision, time_ms) =
+            (collected.state.candidate.position.revision, collected.state.time_ms);
+        which.reaches_beyond(RecoveryPoint { revision, time_ms })
+    };
+    let collected = collected.and_then(Result::ok).filter(matters);
+    let (caveats, newer) = collected.map(|it| newer(&it, false)).unwrap_or_default();
+    match selected {
+        Ok(selected) => Ok((selected.with(caveats).answered_by(&which.answers()), newer)),
+        // Another store may have what this one lacks.
+        Err(error) => Err(failure::reword(&error, |message| {
+            caveats.iter().fold(message, |all, caveat| format!("{all}; {}", caveat.text()))
+        })),
     }
 }
 
-fn print_new_warnings(selected: &Selected, printed: &[Note]) {
-    let is_new = |note: &&Note| note.as_warning().is_some() && !printed.contains(note);
-    selected.notes.iter().filter(is_new).for_each(|note| errln!("{note}"));
-}
-
-/// Repeats what may hold more than the state at `revision`, where a long output ends.
-pub(super) fn print_last_lines(objections: &[Candidate], revision: i64) {
-    for objection in objections {
-        errln!("{}this is revision {revision}, but {}", point::WARNING, objection.text);
-    }
+/// What may hold more than the vault's state. Its own losses are among its caveats already.
+fn newer(collected: &Collected, is_default: bool) -> (Vec<Caveat>, Vec<Candidate>) {
+    let is_own = |one: &Candidate| matches!(one.holder, Holder::Vault | Holder::IncompleteSnapshot);
+    let mut newer = collected.objections();
+    newer.retain(|other| is_default || !is_own(other));
+    let others = newer.iter().filter(|other| other.holder != Holder::Vault);
+    let others = others.map(|other| Caveat::new(Kind::NewerElsewhere, &other.text));
+    let unread = collected.unreachable().map(|it| Caveat::new(Kind::ReplicaUnreadable, &it.text));
+    (others.chain(unread).collect(), newer.into_iter().cloned().collect())
 }
 
 /// The other stores and the state directory of a configuration that names this store.

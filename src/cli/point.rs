@@ -4,6 +4,7 @@ use super::progress::Progress;
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use holdfast_policies::moment::{Direction, Moment, MomentError};
+use holdfast_policies::outcome::{Answer, Caveat, Kind, Noted};
 use holdfast_restore::Origin;
 use holdfast_restore::browse::{KeyRange, Keys};
 use holdfast_restore::point::{self, Points};
@@ -16,6 +17,8 @@ use std::os::unix::ffi::OsStringExt;
 
 /// How far clocks may differ before a time counts as one in the future.
 const CLOCK_TOLERANCE_MS: i64 = 60_000;
+
+const EARLIER_HISTORY: &str = "this state is from before the cluster's history was replaced";
 
 /// The options that choose a snapshot, or a revision after one.
 #[derive(Args, Clone, Default)]
@@ -104,6 +107,15 @@ impl PointArguments {
         self.snapshot.is_some() || self.revision.is_some()
     }
 
+    /// What the options settle. `latest` is not a name for a snapshot.
+    pub(crate) fn answers(&self) -> Vec<Answer> {
+        match (self.revision, &self.snapshot) {
+            (Some(_), _) => vec![Answer::Revision],
+            (None, Some(_)) if !self.is_latest() => vec![Answer::Snapshot],
+            (None, _) => Vec::new(),
+        }
+    }
+
     /// Whether the choice depends on the last deletion that the vault knows.
     pub(crate) fn is_by_deletion(&self) -> bool {
         self.deleted_keys().is_some()
@@ -128,6 +140,11 @@ impl PointArguments {
             .or(selected.log.as_ref().map(|log| log.time_ms))
             .or_else(of_snapshot)
             .filter(|_| !self.is_default())
+    }
+
+    /// Whether `--time` is given.
+    pub(crate) fn has_time(&self) -> bool {
+        self.time.is_some()
     }
 
     /// Whether `--snapshot` is given.
@@ -168,7 +185,7 @@ impl PointArguments {
     }
 
     /// Selects the state. Prints which one, unless the options name it.
-    pub(crate) async fn select(&self, chain: &Chain) -> anyhow::Result<Selected> {
+    pub(crate) async fn select(&self, chain: &Chain) -> anyhow::Result<Noted<Selected>> {
         ensure!(
             self.time.is_none() || Origin::of(chain) == Origin::Vault,
             "a snapshot file has no times: choose with --revision or --before-delete"
@@ -187,14 +204,14 @@ impl PointArguments {
             (None, None) => point::select(chain, selector).await?,
         };
         drop(progress);
-        print_warnings(&selected);
-        if self.time.is_some() || self.deleted_keys().is_some() {
-            errln!("  selected snapshot {}: {}", selected.number, selected.reason);
-            warn_of_earlier_history(chain, &selected);
-        } else if self.revision.is_some() && self.snapshot.is_some() {
-            warn_of_earlier_history(chain, &selected);
+        let (is_searched, state) = (self.time.is_some() || self.is_by_deletion(), selected.peek());
+        if is_searched {
+            errln!("  selected snapshot {}: {}", state.number, state.reason);
         }
-        Ok(selected)
+        let is_in_history = self.revision.is_some() && self.snapshot.is_some();
+        let earlier = ((is_searched || is_in_history) && state.is_from_earlier_history(chain))
+            .then(|| Caveat::new(Kind::OtherTimeline, EARLIER_HISTORY));
+        Ok(selected.with(earlier).answered_by(&self.answers()))
     }
 }
 
@@ -224,18 +241,6 @@ pub(super) async fn refuse_future(time: Option<&Moment>, chain: &Chain) -> anyho
         jiff::Zoned::now().strftime("%Y-%m-%d %H:%M:%S %:z (%Z)")
     );
     Ok(())
-}
-
-/// Prints what is wrong with the selected part of the log.
-pub(crate) fn print_warnings(selected: &Selected) {
-    selected.warnings().for_each(|text| errln!("{}{text}", point::WARNING));
-}
-
-/// Warns if the cluster was restored since a state.
-pub(crate) fn warn_of_earlier_history(chain: &Chain, selected: &Selected) {
-    if selected.is_from_earlier_history(chain) {
-        errln!("{}this state is from before the cluster's history was replaced", point::WARNING);
-    }
 }
 
 /// Parses a time in the past, in this machine's time zone.

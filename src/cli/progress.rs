@@ -3,6 +3,7 @@
 //! It is shown on standard error, only if that is a terminal, and only after two seconds. It is
 //! removed before anything else is printed. The operation never waits for it.
 
+use super::output::{self, Stream};
 use holdfast_restore::text;
 use holdfast_vault::Store;
 use std::io::{IsTerminal, Write};
@@ -45,7 +46,7 @@ impl Progress {
         what: &'static str,
         counters: impl Fn() -> (u64, u64) + Send + 'static,
     ) -> Progress {
-        if !std::io::stderr().is_terminal() {
+        if !std::io::stderr().is_terminal() || output::is_held() {
             return Progress { stop: None, thread: None, store: None };
         }
         let (stop, stopped) = channel::<()>();
@@ -90,9 +91,9 @@ pub(crate) fn hide() {
 }
 
 /// Standard error for log lines. Clears the progress line first; the next update shows it again.
-pub(crate) fn log_writer() -> std::io::Stderr {
+pub(crate) fn log_writer() -> Stream {
     hide();
-    std::io::stderr()
+    Stream::Error
 }
 
 /// `Reading [=====> ] 27% 2.6 GiB of 9.6 GiB 1m 8s left`, always shorter than 80 columns: a line

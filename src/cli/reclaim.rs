@@ -2,8 +2,9 @@
 
 use super::access::{CredentialsArgument, connect};
 use super::care::{ClusterArguments, Target};
-use super::recover::confirm;
 use super::{now_ms, runtime};
+use crate::cli::legacy::ExitCode;
+use crate::cli::legacy::confirm;
 use anyhow::{Context, anyhow};
 use clap::Args;
 use holdfast_agent::care::reclaim::{Backup, Error, Plan, Reclaim};
@@ -12,7 +13,6 @@ use holdfast_agent::report::state::Lock;
 use holdfast_agent::snapshot::RoundReport;
 use holdfast_agent::{Config, Outcome, Parts, vaults};
 use holdfast_vault::agents;
-use std::process::ExitCode;
 
 /// Arguments of `holdfast reclaim`.
 #[derive(Args)]
@@ -33,7 +33,10 @@ pub(crate) struct ReclaimArguments {
     cluster: ClusterArguments,
 }
 
-pub(crate) fn run(arguments: &ReclaimArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(
+    arguments: &ReclaimArguments,
+    outcome: &holdfast_policies::outcome::Outcome,
+) -> anyhow::Result<ExitCode> {
     let Target { mut inspector, mut config, .. } = arguments.cluster.resolve()?;
     let spool = config.as_ref().map(|config| config.spool_directory().to_owned());
     let spool = spool.filter(|path| path.is_dir()).unwrap_or_else(std::env::temp_dir);

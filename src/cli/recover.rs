@@ -3,11 +3,13 @@
 mod transcript;
 
 use super::access::{VaultArguments, VaultPlace};
-use super::newer::Chosen;
+use super::consent::ask;
+use super::contract::Output;
+use super::legacy::confirm;
 use super::point::parse_past_time;
 use super::source::SourceArguments;
-use super::store::Output;
 use super::{describe, now_ms, runtime};
+use crate::cli::legacy::ExitCode;
 use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use holdfast_agent::Config;
@@ -35,9 +37,8 @@ use holdfast_vault::Vault;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-use std::io::{BufRead, IsTerminal, Read};
+use std::io::IsTerminal;
 use std::net::IpAddr;
-use std::process::ExitCode;
 use transcript::Transcript;
 
 /// The exit code if steps remain.
@@ -117,22 +118,25 @@ pub(crate) struct FilesArguments {
 pub(super) fn restore_files(
     FilesArguments { time, yes, dry_run, output, vault }: FilesArguments,
 ) -> anyhow::Result<ExitCode> {
-    run(&RecoverArguments {
-        files_at: Some(time),
-        keeps_data: true,
-        yes,
-        dry_run,
-        output,
-        source: SourceArguments::newest(vault),
-        join: None,
-        lost: Vec::new(),
-        survivor: false,
-        finish: false,
-        stop: false,
-        name: None,
-        address: None,
-        accept_missing_keys: false,
-    })
+    run(
+        &RecoverArguments {
+            files_at: Some(time),
+            keeps_data: true,
+            yes,
+            dry_run,
+            output,
+            source: SourceArguments::newest(vault),
+            join: None,
+            lost: Vec::new(),
+            survivor: false,
+            finish: false,
+            stop: false,
+            name: None,
+            address: None,
+            accept_missing_keys: false,
+        },
+        crate::cli::legacy::outcome(),
+    )
 }
 
 /// One run, and the JSON document that it prints at its end, however that comes.
@@ -145,7 +149,10 @@ struct Run<'a> {
     hosts: BTreeMap<String, String>,
 }
 
-pub(crate) fn run(arguments: &RecoverArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(
+    arguments: &RecoverArguments,
+    outcome: &holdfast_policies::outcome::Outcome,
+) -> anyhow::Result<ExitCode> {
     let report = json!({"changed": false, "plan": null, "unconfirmed": [], "error": null});
     let mut run = Run {
         arguments,
@@ -159,27 +166,9 @@ pub(crate) fn run(arguments: &RecoverArguments) -> anyhow::Result<ExitCode> {
     if arguments.output == Output::Json {
         run.report["error"] = json!(ended.as_ref().err().map(describe));
         run.report["took_ms"] = json!(now_ms() - run.began_ms);
-        super::json::set(run.report);
+        crate::cli::legacy::set(run.report);
     }
     ended
-}
-
-/// Reads a line from the terminal.
-fn ask(question: &str) -> anyhow::Result<String> {
-    ensure!(
-        std::io::stdin().is_terminal(),
-        "nothing was changed: there is no terminal to ask on; give --yes"
-    );
-    eprint!("\n{} ", super::terminal::fit(std::io::stderr(), question.to_owned()));
-    let mut line = String::new();
-    std::io::stdin().lock().take(4096).read_line(&mut line)?;
-    Ok(line.trim().to_owned())
-}
-
-pub(super) fn confirm(question: &str, yes: bool) -> anyhow::Result<()> {
-    let agrees = yes || ["y", "yes"].contains(&&*ask(&format!("{question} [y/N]"))?.to_lowercase());
-    ensure!(agrees, "nothing was changed");
-    Ok(())
 }
 
 pub(super) fn undo(yes: bool) -> anyhow::Result<ExitCode> {
@@ -225,8 +214,10 @@ impl Run<'_> {
             return self.stop().await;
         }
         let (source, directory) = (&arguments.source, std::env::temp_dir());
-        let Some(file) = source.file.import(&source.vault, &directory).await? else {
-            let (place, vault) = source.open().await?;
+        let Some(file) =
+            source.file.import(&source.vault, &directory, crate::cli::legacy::outcome()).await?
+        else {
+            let (place, vault) = source.open(crate::cli::legacy::outcome()).await?;
             return self.recover_from(vault, Some(place)).await;
         };
         if file.packing.others > 0 {
@@ -243,10 +234,13 @@ impl Run<'_> {
         &self,
         (vault, place): (&Vault, Option<&mut VaultPlace>),
         node: &Node,
-    ) -> anyhow::Result<Chosen> {
+    ) -> anyhow::Result<(
+        holdfast_policies::outcome::Noted<holdfast_restore::select::Selected>,
+        Vec<holdfast_policies::choice::Candidate>,
+    )> {
         let source = &self.arguments.source;
         let Some(place) = place else {
-            return Chosen::select((vault, None), &source.which).await;
+            return super::newer::select_among((vault, None), &source.which).await;
         };
         if place.configured.is_none() && !place.is_past() {
             // It names the replicas and the spool.
@@ -273,7 +267,8 @@ impl Run<'_> {
         }
         let files_at_ms = arguments.files_at.as_ref().map(|time| time.timestamp().as_millisecond());
         let mut node = Node::read_at(&vault, &request.identity, files_at_ms).await?;
-        let Chosen { selected, objections } = self.select((&vault, place.as_mut()), &node).await?;
+        let (selected, objections) = self.select((&vault, place.as_mut()), &node).await?;
+        let selected = selected.legacy();
         let config = place.as_ref().and_then(|place| place.config.as_ref());
         match config.map(|config| client_config(&config.etcd)).transpose() {
             Ok(client) => node.offer_login(client.and_then(|client| client.credentials)),
@@ -434,7 +429,7 @@ impl Run<'_> {
         if let Some(path) = &outcome.kubeconfig {
             self.say(format_args!("To use kubectl here: export KUBECONFIG={path}"));
         }
-        if outcome.pending.is_empty() { ExitCode::SUCCESS } else { UNFINISHED.into() }
+        if outcome.pending.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(UNFINISHED) }
     }
 
     async fn execute(&mut self, recovery: Recovery) -> anyhow::Result<ExitCode> {
@@ -532,7 +527,7 @@ impl Run<'_> {
         self.begin()?;
         preparation.execute().await?;
         self.say(format_args!("\nThe files are written. These steps remain:\n  {steps}"));
-        Ok(UNFINISHED.into())
+        Ok(ExitCode::from(UNFINISHED))
     }
 
     async fn stop(&mut self) -> anyhow::Result<ExitCode> {

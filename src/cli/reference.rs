@@ -1,6 +1,7 @@
 //! The pages of docs/reference that are generated from the code.
 
 use super::Arguments;
+use super::contract::ScriptArguments;
 use super::help::GROUPS;
 use super::input::FileArgument;
 use super::{access::VaultArguments, grow::EtcdArguments, logging::LogArguments};
@@ -29,11 +30,12 @@ struct Page {
 }
 
 fn commands() -> String {
-    let text = "# Commands\n\nExit code 0 means success, 1 a failure, and 2 a wrong command line, \
-                unless a command says otherwise. `--help` shows examples.\n\n## Shared options\n";
+    let text = "# Commands\n\n`--help` shows examples, and which of the options for \
+                [scripts](../guide/scripts.md) a command has.\n\n## Shared options\n";
     let mut page = Page { text: text.to_owned(), explained: BTreeMap::new() };
     let shared = [
         LogArguments::augment_args(Command::new("Logging")),
+        ScriptArguments::augment_args(Command::new("Scripts")),
         FileArgument::augment_args(VaultArguments::augment_args(Command::new("Source"))),
         PointArguments::augment_args(Command::new("Point in time")),
         EtcdArguments::augment_args(Command::new("Connection")),

@@ -2,27 +2,29 @@
 
 pub(crate) mod member;
 
-use super::newer::{Chosen, print_last_lines};
+use super::consent::{self, Consent};
+use super::output::Stream;
 use super::progress::Progress;
 use super::source::SourceArguments;
-use super::store::Output;
 use super::urls::check_peer_urls;
-use super::{json, now_ms, report_failure, runtime};
+use super::{describe, newer, now_ms, runtime};
 use clap::Args;
 use holdfast_core::versions::EtcdVersion;
+use holdfast_policies::outcome::{Failure, Outcome};
 use holdfast_restore::node::Node;
 use holdfast_restore::plan::{BumpChoice, Host, PlannedSnapshot, RestorePlan, RestoreRequest};
 use holdfast_restore::point;
-use holdfast_restore::restore::{RestoreReport, restore};
+use holdfast_restore::restore::restore;
 use holdfast_restore::select::Selected;
 use holdfast_restore::server::{ServerProgram, version_of};
 use holdfast_restore::state::StateReader;
 use holdfast_restore::swap::{self, DurableOps, Place};
 
-use holdfast_vault::snapshot::ReadOptions;
+use super::document::Document;
 use member::{Member, MemberArguments};
+use serde_json::json;
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 /// Arguments of `holdfast restore`.
 #[derive(Args)]
@@ -51,9 +53,6 @@ pub(crate) struct RestoreArguments {
     /// Print the plan without changing anything
     #[arg(long = "dry-run", alias = "plan-only")]
     plan_only: bool,
-    /// Output format
-    #[arg(short, long, value_enum, default_value_t = Output::Table)]
-    output: Output,
 }
 
 /// Arguments of `holdfast undo`.
@@ -69,34 +68,31 @@ pub(crate) struct UndoArguments {
     yes: bool,
 }
 
-pub(crate) fn run(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &RestoreArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     super::server::restart_with_purge_delay(super::server::FRAME_PURGE_DELAY_MS);
     let node = Node::inspect(Path::new("/"));
-    match arguments.member.data_dir(&node) {
-        Err(missing) => return Ok(incomplete(&missing)),
-        Ok(_) if arguments.plan_only => {}
-        Ok(data_dir) => Place::inspect(&data_dir)?.check_not_running()?,
+    let data_dir = arguments.member.data_dir(&node).map_err(|error| incomplete(&error))?;
+    if !arguments.plan_only {
+        Place::inspect(&data_dir)?.check_not_running()?;
     }
     runtime()?.block_on(async {
         let source = &arguments.source;
-        let file = source.file.import(&source.vault, &std::env::temp_dir()).await?;
-        let (Chosen { mut selected, objections }, mut vault) = match file {
-            Some(file) => (Chosen::select((&file.vault, None), &source.which).await?, file.vault),
+        let file = source.file.import(&source.vault, &std::env::temp_dir(), outcome).await?;
+        let (selected, mut vault) = match file {
+            Some(file) => (newer::select((&file.vault, None), &source.which).await?, file.vault),
             None => {
-                let (place, vault) = source.open().await?;
-                (source.select(&place, &vault).await?, vault)
+                let (place, vault) = source.open(outcome).await?;
+                (source.select(&place, &vault).await?.0, vault)
             }
         };
+        let selected = outcome.take(selected);
         let state = StateReader::open(&mut vault, &selected).await?;
         let facts = state.reader.facts();
-        let member = match arguments.member.member(&node, &facts.members) {
-            Ok(member) => member,
-            Err(missing) => return Ok(incomplete(&missing)),
-        };
+        let member = arguments.member.member(&node, &facts.members);
+        let member = outcome.take(member.map_err(|error| incomplete(&error))?);
         let known = facts.members.iter().flat_map(|old| &old.client_urls);
         check_peer_urls(&member.peer_urls, &member.client_urls, known)?;
         print_origin(&member);
-        selected.notes.extend(member.warnings.iter().cloned());
         let mut place = Place::inspect(&member.data_dir)?;
         place.check_level()?;
         if let Some(wal_dir) = &member.wal_dir {
@@ -110,48 +106,48 @@ pub(crate) fn run(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
             high_water: point::high_water(vault.chain(), &selected).await,
             size: state.size(),
         };
-        let plan =
-            RestorePlan::make(&snapshot, &request(arguments, member, &selected).await?, &host)?;
-        print(arguments, &plan, None);
-        if arguments.plan_only {
-            let kubelet = plan.kubelet.as_ref().filter(|_| !source.verbose);
-            kubelet.inspect(|kubelet| outln!("  then start   {kubelet}"));
-            errln!("Nothing was changed. Stop etcd, and run this again without --dry-run.");
-            print_last_lines(&objections, state.revision());
-            return Ok(ExitCode::SUCCESS);
-        }
-        let progress = Progress::reading("Restoring", vault.store(), state.reader.fetch_bytes());
-        let report = restore(&state, &plan, ReadOptions::default(), host.now_ms).await?;
-        drop(progress);
-        print(arguments, &plan, Some(&report));
-        print_last_lines(&objections, state.revision());
-        Ok(ExitCode::SUCCESS)
+        let request = request(arguments, member, &selected).await?;
+        let plan = outcome.take(RestorePlan::make(&snapshot, &request, &host)?);
+        print(&plan, source.verbose);
+        let kubelet = plan.kubelet.as_ref().filter(|_| arguments.plan_only && !source.verbose);
+        kubelet.inspect(|kubelet| outln!("  then start   {kubelet}"));
+        let carried_out = async {
+            let consent = if arguments.plan_only { Consent::Unattended } else { Consent::Implied };
+            let permit = consent::permit(outcome, consent)?;
+            if arguments.plan_only {
+                errln!("Nothing was changed. Stop etcd, and run this again without --dry-run.");
+                return anyhow::Ok(None);
+            }
+            let _progress =
+                Progress::reading("Restoring", vault.store(), state.reader.fetch_bytes());
+            Ok(Some(outcome.take(restore(&state, &plan, host.now_ms, &permit).await?)))
+        };
+        let ended = carried_out.await;
+        let report = ended.as_ref().ok().and_then(Option::as_ref);
+        report.inspect(|report| {
+            Stream::for_people().line("");
+            print(report, source.verbose);
+        });
+        Ok(Document::object(json!({"plan": plan, "result": report})).failed_with(ended.err()))
     })
 }
 
-/// Ends with clap's exit code for an incomplete command line.
-fn incomplete(missing: &anyhow::Error) -> ExitCode {
-    report_failure(missing);
-    ExitCode::from(2)
+/// What the flags lack is a fault of the command line, as for clap.
+fn incomplete(missing: &anyhow::Error) -> anyhow::Error {
+    Failure::Usage.because(describe(missing)).into()
 }
 
 fn print_origin(member: &Member) {
     if let Some(manifest) = member.manifest.as_ref().filter(|_| !member.from_manifest.is_empty()) {
         errln!("Taken from {}: {}", manifest.path.display(), member.from_manifest.join(" "));
     }
-    member.warnings.iter().for_each(|warning| errln!("{warning}"));
 }
 
-/// Prints the plan, or the result once there is one.
-fn print(arguments: &RestoreArguments, plan: &RestorePlan, result: Option<&RestoreReport>) {
-    if arguments.output == Output::Json {
-        json::set(serde_json::json!({"plan": plan, "result": result}));
-    }
-    match (result, arguments.source.verbose) {
-        (None, true) => outln!("{plan}"),
-        (None, false) => outln!("{plan:#}"),
-        (Some(result), true) => outln!("\n{result}"),
-        (Some(result), false) => outln!("\n{result:#}"),
+/// Prints a plan or a result: whole, or the part that fits on a screen.
+fn print(text: impl Display, is_whole: bool) {
+    match is_whole {
+        true => outln!("{text}"),
+        false => outln!("{text:#}"),
     }
 }
 
@@ -185,10 +181,10 @@ async fn request(
     })
 }
 
-pub(crate) fn undo(arguments: &UndoArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn undo(arguments: &UndoArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let Some(data_dir) = &arguments.data_dir else { return super::recover::undo(arguments.yes) };
     let place = Place::inspect(data_dir)?;
     let undone = swap::undo(&place, &mut DurableOps, now_ms())?;
     outln!("{undone}");
-    Ok(ExitCode::SUCCESS)
+    Ok(Document::SUCCESS) // legacy
 }

@@ -6,15 +6,17 @@ mod report;
 
 use super::access::VaultArguments;
 use super::browse::{printable, revision};
+use super::contract::Output;
 use super::etcdctl::{EtcdctlArguments, without_to};
 use super::point::PointArguments;
 use super::progress::Progress;
-use super::recover::confirm;
 use super::runtime;
-use super::store::Output;
+use crate::cli::legacy::ExitCode;
+use crate::cli::legacy::confirm;
 use anyhow::{anyhow, bail, ensure};
 use clap::{Arg, Args};
 use connection::Connection;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::browse::{KeyRange, is_kubernetes};
 use holdfast_restore::revert::{self, Cover, Extent, Plan, RevertError};
 use holdfast_restore::select::Selected;
@@ -22,7 +24,6 @@ use holdfast_restore::text;
 use holdfast_vault::Vault;
 use report::Report;
 use std::ffi::OsString;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -98,15 +99,15 @@ struct Run<'a> {
     cover: Cover,
 }
 
-pub(crate) fn run(arguments: &RevertArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &RevertArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
     let key = arguments.name.as_encoded_bytes().to_vec();
     ensure!(arguments.prefix || !key.is_empty(), "the key is empty; for all keys add --prefix");
     if is_kubernetes(&key, &[]) {
         return Err(RevertError::Kubernetes(key).into());
     }
     runtime()?.block_on(async {
-        let place = arguments.vault.resolve()?;
-        let mut vault = place.open_to_restore().await?;
+        let place = arguments.vault.resolve(crate::cli::legacy::outcome())?;
+        let mut vault = place.open_for(&Default::default(), crate::cli::legacy::outcome()).await?;
         let connection = Connection::open(arguments, &place, &vault).await?;
         let range = KeyRange { key, is_prefix: arguments.prefix };
         let run = Run::plan(arguments, connection, &mut vault, range).await?;
@@ -115,7 +116,7 @@ pub(crate) fn run(arguments: &RevertArguments) -> anyhow::Result<ExitCode> {
         let outcome = run.finish(&mut vault, &mut report).await;
         if arguments.output == Output::Json {
             run.print_json(&report, outcome.as_ref().err())?;
-            super::json::mark_streamed();
+            crate::cli::legacy::mark_streamed();
         }
         outcome.map(|()| ExitCode::SUCCESS)
     })
@@ -153,14 +154,8 @@ impl RevertArguments {
                 );
             }
         }
-        let selected = which.select(vault.chain()).await?;
-        if let Some(loss) = selected.loss.as_ref().filter(|_| !which.is_numbered()) {
-            let revision = revision(vault, &selected);
-            bail!(
-                "nothing was changed, because revision {revision} may not be the state that you \
-                 mean: {loss}. To use it anyway, give --revision {revision}"
-            );
-        }
+        let selected = crate::cli::legacy::outcome().take(which.select(vault.chain()).await?);
+        // legacy: here it refused a loss, unless the state was numbered.
         Ok(selected)
     }
 

@@ -3,10 +3,11 @@
 use super::logging::{self, LogArguments};
 use super::member::ConfigArgument;
 use super::{access, server};
+use crate::cli::legacy::ExitCode;
 use clap::Args;
 use holdfast_appliance::Settings;
+use holdfast_policies::outcome::Outcome;
 use holdfast_server::config::variables::Variables;
-use std::process::ExitCode;
 
 /// Arguments of `holdfast run`.
 #[derive(Args)]
@@ -19,12 +20,16 @@ pub(crate) struct RunArguments {
     server_flags: Vec<String>,
 }
 
-pub(crate) fn run(arguments: &RunArguments, log: &LogArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(
+    arguments: &RunArguments,
+    log: &LogArguments,
+    outcome: &Outcome,
+) -> anyhow::Result<ExitCode> {
     holdfast_appliance::exec_server()?;
     let config = arguments.config.load()?;
     logging::start(log, Some(&config.log));
     let variables = Variables(server::environment());
     let settings = Settings::new(config, access::connect(), &arguments.server_flags, &variables)?;
     server::keep_returning_memory();
-    holdfast_appliance::run(settings)
+    holdfast_appliance::run(settings).map(Into::into)
 }

@@ -1,19 +1,20 @@
 //! `holdfast salvage`: says what is wrong with a member's files, and saves what they hold.
 
 use super::access::DEFAULT_CONFIG;
+use super::contract::Output;
 use super::input::InputArguments;
 use super::point::PointArguments;
 use super::progress::Progress;
 use super::runtime;
-use super::store::Output;
+use crate::cli::legacy::ExitCode;
 use anyhow::{Context, ensure};
 use clap::Args;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::export::{Destination, Exported};
 use holdfast_restore::plan::shell_line;
 use holdfast_restore::salvage::{self, Backup, MemberFiles, Verdict};
 use holdfast_restore::state::StateReader;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 /// Arguments of `holdfast salvage`.
 #[derive(Args)]
@@ -41,7 +42,7 @@ pub(crate) struct SalvageArguments {
     backup: InputArguments,
 }
 
-pub(crate) fn run(arguments: &SalvageArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &SalvageArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
     errln!(
         "First keep etcd from restarting (`holdfast recover --stop`, or stop its unit): each start \
          can overwrite what could be saved.\n"
@@ -64,7 +65,7 @@ pub(crate) fn run(arguments: &SalvageArguments) -> anyhow::Result<ExitCode> {
     if arguments.output == Output::Json {
         let mut report = salvage::as_json(&salvaged.report);
         report["written"] = serde_json::json!(to.map(Path::to_string_lossy));
-        crate::cli::json::set(report);
+        crate::cli::legacy::set(report);
         errln!("{next}");
     } else {
         outln!("{}\n{next}", salvage::as_text(&salvaged.report));
@@ -95,8 +96,8 @@ impl SalvageArguments {
     }
 
     async fn read_backup(&self) -> anyhow::Result<Backup> {
-        let mut opened = self.backup.open().await?;
-        let selected = PointArguments::default().select(opened.vault.chain()).await?;
+        let mut opened = self.backup.open(crate::cli::legacy::outcome()).await?;
+        let selected = PointArguments::default().select(opened.vault.chain()).await?.legacy();
         let state = StateReader::open(&mut opened.vault, &selected).await?;
         let total = state.reader.fetch_bytes();
         let _progress = Progress::reading("Reading the backup", opened.vault.store(), total);

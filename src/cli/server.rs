@@ -5,7 +5,7 @@ use holdfast_server::engine::EngineBoot;
 use std::ffi::{CString, OsString};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Command, ExitCode};
+use std::process::Command;
 use std::time::Duration;
 
 /// Called by this name, the program is the server.
@@ -34,7 +34,7 @@ fn server_arguments(arguments: &[String]) -> Option<Vec<String>> {
 }
 
 /// Runs the server if the command line starts it.
-pub(crate) fn run_if_requested() -> Option<ExitCode> {
+pub(crate) fn run_if_requested() -> Option<u8> {
     let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
     let arguments: Vec<String> = std::env::args_os().map(text).collect();
     server_arguments(&arguments).map(|own| start(&own))
@@ -87,11 +87,11 @@ fn set_process_name() {
 
 /// Runs the server with these arguments. For command lines with one of our options before the
 /// command.
-pub(crate) fn run(arguments: &[String]) -> ExitCode {
+pub(crate) fn run(arguments: &[String]) -> u8 {
     start(&[&[NAME.to_owned()], arguments].concat())
 }
 
-fn start(own: &[String]) -> ExitCode {
+fn start(own: &[String]) -> u8 {
     set_process_name();
     keep_returning_memory();
     holdfast_server::run::run(own, &environment(), Box::new(EngineBoot))

@@ -13,6 +13,7 @@ pub(super) use variables::stores_of;
 
 use super::access::{CredentialsArgument, DEFAULT_CONFIG, connect, given};
 use super::{creation, now_ms, random_token, runtime};
+use crate::cli::legacy::ExitCode;
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
 use holdfast_agent::Config;
@@ -22,6 +23,7 @@ use holdfast_agent::daemon::preflight::{on_this_machine, over_the_network};
 use holdfast_agent::daemon::socket::{Answer, Request, ask};
 use holdfast_agent::vaults::VaultPlace;
 use holdfast_kube::encryption::keys_in;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::control_plane::files::{Disk, Files, Planned, absolute, private_file};
 use holdfast_restore::drill::{DrillRequest, drill};
 use holdfast_restore::point;
@@ -35,7 +37,7 @@ use holdfast_vault::store::Address;
 use holdfast_vault::store::doctor::Verdict;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::Command;
 use tokio::runtime::Runtime;
 
 const UNIT: &str = "holdfast-agent";
@@ -248,7 +250,7 @@ async fn prove(config: &Config, vault: &mut Vault) -> anyhow::Result<()> {
     let server = config.drill.as_ref().and_then(|it| it.server_binary.as_deref());
     let parent = config.drill.as_ref().map_or(&config.state_directory, |it| &it.directory);
     let request =
-        DrillRequest::new(selected.number, ServerProgram::named_or_bundled(server), parent);
+        DrillRequest::new(selected.peek().number, ServerProgram::named_or_bundled(server), parent);
     let kubernetes = super::drill::configured(Some(config));
     let report =
         drill(vault, &DrillRequest { selected, record: true, kubernetes, ..request }).await?;
@@ -257,7 +259,7 @@ async fn prove(config: &Config, vault: &mut Vault) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub(crate) fn run(arguments: &SetupArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &SetupArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
     let is_printed = arguments.sheet.as_deref() == Some("-".as_ref());
     anyhow::ensure!(
         !is_printed,

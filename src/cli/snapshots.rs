@@ -1,11 +1,13 @@
 //! `holdfast snapshots`: lists the snapshots of a vault, how far each was verified, and which of
 //! them do not restore.
 
+use super::contract::Output;
 use super::input::{Backup, InputArguments};
-use super::store::Output;
 use super::{intervals, runtime, table::Table};
+use crate::cli::legacy::ExitCode;
 use clap::Args;
 use holdfast_policies::level;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::evidence::failed_snapshots;
 use holdfast_restore::fetch::candidate;
 use holdfast_restore::text;
@@ -14,7 +16,6 @@ use holdfast_vault::restorable::{Interval, Restorable, Scope};
 use holdfast_vault::vault::Vault;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::process::ExitCode;
 
 /// Arguments of `holdfast snapshots`.
 #[derive(Args)]
@@ -26,15 +27,16 @@ pub(crate) struct SnapshotsArguments {
     output: Output,
 }
 
-pub(crate) fn run(arguments: &SnapshotsArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &SnapshotsArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(async {
-        let Backup { vault, place, .. } = arguments.backup.open().await?;
+        let Backup { vault, place, .. } =
+            arguments.backup.open(crate::cli::legacy::outcome()).await?;
         if let Some(place) = &place {
             place.report_damage(&vault);
         }
         let found = Found::look(&vault).await;
         match arguments.output {
-            Output::Json => crate::cli::json::set(as_json(&vault, &found)),
+            Output::Json => crate::cli::legacy::set(as_json(&vault, &found)),
             Output::Table => {
                 print(&vault, &found);
                 let has_log = !vault.head().log_epochs().is_empty();

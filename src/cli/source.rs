@@ -2,14 +2,15 @@
 
 use super::access::{VaultArguments, VaultPlace};
 use super::input::FileArgument;
-use super::newer::Chosen;
-use super::now_ms;
 use super::point::PointArguments;
+use super::{newer, now_ms};
 use clap::Args;
+use holdfast_policies::choice::Candidate;
+use holdfast_policies::outcome::{Noted, Outcome};
+use holdfast_restore::select::Selected;
 use holdfast_restore::text;
 use holdfast_vault::Vault;
 use holdfast_vault::chain::{Chain, ChainError, Witness};
-use holdfast_vault::hidden::LogSearch;
 
 /// The options that name a vault and a state in it.
 #[derive(Args)]
@@ -41,10 +42,10 @@ impl SourceArguments {
     }
 
     /// Opens the vault, and prints what the operator should know of it.
-    pub(super) async fn open(&self) -> anyhow::Result<(VaultPlace, Vault)> {
-        let mut place = self.vault.resolve()?;
+    pub(super) async fn open(&self, outcome: &Outcome) -> anyhow::Result<(VaultPlace, Vault)> {
+        let mut place = self.vault.resolve(outcome)?;
         place.fingerprint = self.fingerprint.clone().or(place.fingerprint);
-        let vault = place.open_to_restore().await?;
+        let vault = place.open_for(&self.which, outcome).await?;
         if self.verbose || place.fingerprint.is_some() {
             explain_fingerprint(&vault, place.fingerprint.as_deref());
         }
@@ -61,10 +62,13 @@ impl SourceArguments {
         Ok((place, vault))
     }
 
-    /// Selects the state, and prints its warnings.
-    pub(super) async fn select(&self, place: &VaultPlace, vault: &Vault) -> anyhow::Result<Chosen> {
-        let hidden = VaultPlace::warn_of_hidden(vault, LogSearch::Missing);
-        tokio::join!(Chosen::select((vault, Some(place)), &self.which), hidden).0
+    /// Selects the state; see [`newer::select_among`].
+    pub(super) async fn select(
+        &self,
+        place: &VaultPlace,
+        vault: &Vault,
+    ) -> anyhow::Result<(Noted<Selected>, Vec<Candidate>)> {
+        newer::select_among((vault, Some(place)), &self.which).await
     }
 
     /// The flags that open the same vault on another machine.

@@ -5,8 +5,8 @@
 mod policy;
 
 use super::access::VaultArguments;
+use super::contract::Output;
 use super::progress::Progress;
-use super::store::Output;
 use super::{care, intervals, now_ms, replicas, runtime, terminal};
 use clap::Args;
 use futures::future::join_all;
@@ -19,6 +19,7 @@ use holdfast_vault::locks::WeakestLock;
 use holdfast_vault::nodes::Nodes;
 use holdfast_vault::{Vault, agents};
 
+use crate::cli::legacy::ExitCode;
 use holdfast_agent::config::VaultConfig;
 use holdfast_policies::duration::millis;
 use holdfast_policies::health::{Check, Outcome, Verdict};
@@ -26,7 +27,6 @@ use holdfast_vault::locks::lock_margin_ms;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::process::ExitCode;
 use std::time::Duration;
 
 /// Column in which the values begin.
@@ -52,11 +52,14 @@ pub(crate) struct StatusArguments {
     output: Output,
 }
 
-pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(
+    arguments: &StatusArguments,
+    outcome: &holdfast_policies::outcome::Outcome,
+) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(async {
-        let place = arguments.vault.resolve()?;
+        let place = arguments.vault.resolve(crate::cli::legacy::outcome())?;
         let mut replicas = replicas::of(&place)?;
-        let vault = place.open().await?;
+        let vault = place.open(crate::cli::legacy::outcome()).await?;
         // Agents copy no fallback chain.
         replicas.retain(|_| vault.relief_of().is_none());
         place.report_damage(&vault);
@@ -102,7 +105,7 @@ pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
                 let shortfalls = findings.shortfalls(now, arguments.max_age).into_iter();
                 report["shortfalls"] =
                     shortfalls.map(|(kind, text)| json!({"kind": kind, "text": text})).collect();
-                crate::cli::json::set(report);
+                crate::cli::legacy::set(report);
             }
             Output::Table => print!("{}", screen(&vault, &findings, &nodes, &verdict, now)),
         }

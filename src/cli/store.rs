@@ -1,13 +1,15 @@
 //! `holdfast store doctor`: checks an object store with the same conformance suite as the tests.
 
 use super::access::{CredentialsArgument, DEFAULT_CONFIG};
+use super::contract::Output;
 use super::{runtime, table::Table};
-use clap::{Args, Subcommand, ValueEnum};
+use crate::cli::legacy::ExitCode;
+use clap::{Args, Subcommand};
 use holdfast_agent::config::credentials::Credentials;
+use holdfast_policies::outcome::Outcome;
 use holdfast_vault::store::doctor::{self, DoctorReport, Purpose, Verdict};
 use holdfast_vault::{Store, StoreOptions};
 use std::ffi::OsString;
-use std::process::ExitCode;
 
 /// Commands for an object store.
 #[derive(Subcommand)]
@@ -32,16 +34,7 @@ pub(crate) struct DoctorArguments {
     output: Output,
 }
 
-/// How results are printed.
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Output {
-    /// Text for people
-    Table,
-    /// JSON for programs
-    Json,
-}
-
-pub(crate) fn run(command: StoreCommand) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(command: StoreCommand, outcome: &Outcome) -> anyhow::Result<ExitCode> {
     let StoreCommand::Doctor(arguments) = command;
     let options = StoreOptions { create: true, ..StoreOptions::default() };
     let address = super::access::given(&arguments.url)?;
@@ -53,7 +46,7 @@ pub(crate) fn run(command: StoreCommand) -> anyhow::Result<ExitCode> {
     let purpose = if arguments.replica { Purpose::Replica } else { Purpose::Vault };
     let report = runtime()?.block_on(doctor::examine_for(purpose, &store, &token, now));
     match arguments.output {
-        Output::Json => crate::cli::json::set(serde_json::to_value(&report)?),
+        Output::Json => crate::cli::legacy::set(serde_json::to_value(&report)?),
         Output::Table => print(&report, purpose),
     }
     Ok(if report.is_fit() { ExitCode::SUCCESS } else { ExitCode::FAILURE })

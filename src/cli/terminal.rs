@@ -4,8 +4,6 @@
 //! that these can be copied. Its further rows begin below its last column.
 
 use std::os::fd::AsFd;
-use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 use unicode_width::UnicodeWidthStr;
 
 /// The width of a terminal that reports none, such as a serial console.
@@ -14,40 +12,6 @@ const MIN_WIDTH: usize = 40;
 /// The programs whose command lines are printed without backticks.
 const PROGRAMS: [&str; 10] =
     ["holdfast", "kubectl", "systemctl", "etcdctl", "etcdutl", "sudo", "mv", "cp", "rm", "chown"];
-
-/// `println!` for sentences. With `-o json` they go to standard error, since standard output
-/// belongs to the document.
-macro_rules! outln {
-    ($($format:tt)+) => {{
-        let text = $crate::cli::terminal::fit(std::io::stdout(), format!($($format)+));
-        $crate::cli::terminal::print_for_people(&text)
-    }};
-}
-
-/// `eprintln!` for sentences.
-macro_rules! errln {
-    ($($format:tt)+) => {
-        eprintln!("{}", $crate::cli::terminal::fit(std::io::stderr(), format!($($format)+)))
-    };
-}
-
-static IS_STDOUT_TAKEN: AtomicBool = AtomicBool::new(false);
-
-/// Whether a file's name is `-`, which means standard output. Sentences then go to standard error.
-pub(super) fn takes_stdout(file: &Path) -> anyhow::Result<bool> {
-    let is_stdout = file == Path::new("-");
-    anyhow::ensure!(!is_stdout || !super::json::is_requested(), "give either - or `-o json`");
-    IS_STDOUT_TAKEN.fetch_or(is_stdout, Ordering::Relaxed);
-    Ok(is_stdout)
-}
-
-/// Prints text as it is: to standard output, unless a document or a page goes there.
-pub(crate) fn print_for_people(text: &str) {
-    match super::json::is_requested() || IS_STDOUT_TAKEN.load(Ordering::Relaxed) {
-        true => eprintln!("{text}"),
-        false => println!("{text}"),
-    }
-}
 
 fn requested_width() -> Option<usize> {
     let columns: usize = std::env::var("COLUMNS").ok()?.parse().ok()?;

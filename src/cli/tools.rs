@@ -7,7 +7,6 @@ use clap::Args;
 use holdfast_ctl::Console;
 use std::ffi::OsString;
 use std::path::Path;
-use std::process::ExitCode;
 
 /// Arguments that are passed on without parsing.
 #[derive(Args)]
@@ -18,7 +17,7 @@ pub(crate) struct ToolArguments {
 
 /// Runs one of the two tools if the program was called by its name, or with `ctl` or `utl` as the
 /// first argument.
-pub(crate) fn run() -> Option<ExitCode> {
+pub(crate) fn run() -> Option<u8> {
     let mut words = std::env::args_os();
     let own = words.next()?;
     let mut words: Vec<OsString> = words.collect();
@@ -41,17 +40,17 @@ pub(crate) fn run() -> Option<ExitCode> {
         Ok(rest) => rest,
         Err(word) => {
             // A lossy conversion would change the key.
-            eprintln!(
+            errln!(
                 "Error: the argument {word:?} is not valid UTF-8; pass such a value on standard input"
             );
-            return Some(ExitCode::from(BAD_ARGUMENTS));
+            return Some(BAD_ARGUMENTS);
         }
     };
     let console = Console::of_process();
-    Some(ExitCode::from(match name {
+    Some(match name {
         "etcdutl" | UTL => holdfast_ctl::utl(name, &rest, &console),
         _ => holdfast_ctl::ctl(name, &rest, &console),
-    }))
+    })
 }
 
 /// Upstream's exit code for invalid arguments.
@@ -60,11 +59,11 @@ const CTL: &str = "holdfast ctl";
 const UTL: &str = "holdfast utl";
 
 /// `holdfast <options> ctl …`
-pub(crate) fn ctl(given: &ToolArguments) -> ExitCode {
-    ExitCode::from(holdfast_ctl::ctl(CTL, &given.arguments, &Console::of_process()))
+pub(crate) fn ctl(given: &ToolArguments) -> u8 {
+    holdfast_ctl::ctl(CTL, &given.arguments, &Console::of_process())
 }
 
 /// `holdfast <options> utl …`
-pub(crate) fn utl(given: &ToolArguments) -> ExitCode {
-    ExitCode::from(holdfast_ctl::utl(UTL, &given.arguments, &Console::of_process()))
+pub(crate) fn utl(given: &ToolArguments) -> u8 {
+    holdfast_ctl::utl(UTL, &given.arguments, &Console::of_process())
 }

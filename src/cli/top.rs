@@ -1,18 +1,19 @@
 //! `holdfast top`: what fills etcd, and what is written most.
 
+use super::contract::Output;
 use super::input::InputArguments;
 use super::progress::Progress;
-use super::store::Output;
 use super::table::Table;
 use super::{now_ms, runtime};
+use crate::cli::legacy::ExitCode;
 use clap::{Args, ValueEnum};
 use holdfast_kube::layout::Layout;
 use holdfast_policies::duration;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::point::Points;
 use holdfast_restore::text;
 use holdfast_restore::usage::{Row, Tally, Usage};
 use std::cmp::Reverse;
-use std::process::ExitCode;
 use std::time::Duration;
 
 /// Arguments of `holdfast top`.
@@ -49,16 +50,18 @@ enum Order {
     Written,
 }
 
-pub(crate) fn run(arguments: &TopArguments) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &TopArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
     let mut usage = runtime()?.block_on(async {
-        let vault = arguments.backup.open().await?.vault;
+        let vault = arguments.backup.open(crate::cli::legacy::outcome()).await?.vault;
         let _progress = Progress::reading("Reading", vault.store(), 0);
         let points = Points::find(vault.chain()).await?;
         let layout = arguments.etcd_prefix.as_deref().map(Layout::with_prefix).unwrap_or_default();
         let (tally, window_ms) =
             (Tally::new(layout, arguments.depth), duration::millis(arguments.since));
         anyhow::Ok(
-            Usage::read(vault.chain(), &points, &points.newest().await?, window_ms, tally).await?,
+            Usage::read(vault.chain(), &points, points.newest().await?, window_ms, tally)
+                .await?
+                .legacy(),
         )
     })?;
     for rows in [&mut usage.resources, &mut usage.namespaces] {
@@ -71,7 +74,7 @@ pub(crate) fn run(arguments: &TopArguments) -> anyhow::Result<ExitCode> {
     }
     usage.truncate(arguments.limit);
     match arguments.output {
-        Output::Json => crate::cli::json::set(serde_json::to_value(&usage)?),
+        Output::Json => crate::cli::legacy::set(serde_json::to_value(&usage)?),
         Output::Table => print(&usage),
     }
     Ok(ExitCode::SUCCESS)

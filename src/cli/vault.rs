@@ -14,7 +14,9 @@ use super::creation::{PacksArgument, create};
 use super::runtime;
 use anyhow::Context;
 use clap::{Args, Subcommand};
+use holdfast_policies::outcome::Outcome;
 
+use crate::cli::legacy::ExitCode;
 use holdfast_policies::moment::{Direction, Moment, MomentError};
 use holdfast_vault::VaultError;
 use holdfast_vault::hidden::LogSearch;
@@ -22,7 +24,6 @@ use holdfast_vault::keys::RecoveryKey;
 use holdfast_vault::vault::Vault;
 use jiff::{Timestamp, tz::TimeZone};
 use std::ffi::OsString;
-use std::process::ExitCode;
 
 /// For a vault with a log that is not packed.
 pub(super) const PACK_ADVICE: &str = "The revision log is not packed. Once all agents are \
@@ -58,11 +59,11 @@ pub(crate) enum VaultCommand {
     Copy(copy::CopyArguments),
 }
 
-pub(crate) fn run(command: VaultCommand) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(command: VaultCommand, outcome: &Outcome) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(async {
         match command {
             VaultCommand::Init(arguments) => init(&arguments).await,
-            VaultCommand::Check(arguments) => check::check(&arguments).await,
+            VaultCommand::Check(arguments) => check::check(&arguments, outcome).await,
             VaultCommand::Prune(arguments) => prune::prune(&arguments).await,
             VaultCommand::Pack(arguments) => pack::pack(&arguments).await,
             VaultCommand::Stats(arguments) => stats::stats(&arguments).await,
@@ -75,7 +76,7 @@ pub(crate) fn run(command: VaultCommand) -> anyhow::Result<ExitCode> {
             VaultCommand::Keys(arguments) => keys::keys(&arguments).await,
             VaultCommand::Rewrap(arguments) => keys::rewrap(&arguments).await,
             VaultCommand::Copy(arguments) => copy::copy(&arguments).await,
-            VaultCommand::Export(arguments) => export::export(&arguments).await,
+            VaultCommand::Export(arguments) => export::export(&arguments, outcome).await,
         }
     })
 }
@@ -113,10 +114,16 @@ pub(crate) struct InitArguments {
 }
 
 async fn rebuild_root(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
-    let place = arguments.keys.resolve(arguments.url.as_deref().or(arguments.to.as_deref()))?.place;
+    let place = arguments
+        .keys
+        .resolve(
+            arguments.url.as_deref().or(arguments.to.as_deref()),
+            crate::cli::legacy::outcome(),
+        )?
+        .place;
     let vault = Vault::rebuild_root(place.store(false)?, place.options()).await?;
     outln!("Wrote the root object at {} again.", vault.store().address());
-    VaultPlace::warn_of_hidden(&vault, LogSearch::Missing).await;
+    VaultPlace::hidden(&vault, LogSearch::Missing).await.legacy();
     outln!("  fingerprint  {}: compare it with your copy", vault.fingerprint());
     outln!("  An older copy may have that of the id alone: {}", vault.id_fingerprint());
     Ok(ExitCode::SUCCESS)
@@ -126,8 +133,10 @@ async fn init(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     if arguments.rebuild_root {
         return rebuild_root(arguments).await;
     }
-    let mut resolved =
-        arguments.keys.resolve(arguments.url.as_deref().or(arguments.to.as_deref()))?;
+    let mut resolved = arguments.keys.resolve(
+        arguments.url.as_deref().or(arguments.to.as_deref()),
+        crate::cli::legacy::outcome(),
+    )?;
     if !arguments.if_missing {
         return create_cluster(arguments, &resolved, arguments.name.clone()).await;
     }
@@ -139,14 +148,17 @@ async fn init(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
         );
     }
     resolved.place.cluster = arguments.name.clone().or(resolved.place.cluster);
-    let vault = match resolved.open().await {
+    let vault = match resolved.open(crate::cli::legacy::outcome()).await {
         Ok(vault) => vault,
         // No cluster is ever created with a given id.
         Err(error) if resolved.place.options().cluster.is_some() => return Err(error),
         Err(_) => {
             match create_cluster(arguments, &resolved, resolved.place.cluster.clone()).await {
                 Err(error) if matches!(error.downcast_ref(), Some(VaultError::Exists { .. })) => {
-                    resolved.open().await.context("a vault exists already, but does not open")?
+                    resolved
+                        .open(crate::cli::legacy::outcome())
+                        .await
+                        .context("a vault exists already, but does not open")?
                 }
                 created => return created,
             }
@@ -234,7 +246,11 @@ fn parse_future_time(text: &str) -> Result<Moment, MomentError> {
 }
 
 async fn pin(arguments: &PinArguments) -> anyhow::Result<ExitCode> {
-    let mut vault = arguments.vault.resolve()?.open_to_write().await?;
+    let mut vault = arguments
+        .vault
+        .resolve(crate::cli::legacy::outcome())?
+        .open_to_write(crate::cli::legacy::outcome())
+        .await?;
     let until = arguments.until.as_ref().map_or(0, |until| until.timestamp().as_millisecond());
     let number = vault.pin(arguments.snapshot, &arguments.reason, until).await?;
     let end = arguments.until.as_ref().map(|until| format!(" until {until}")).unwrap_or_default();
@@ -252,7 +268,11 @@ pub(crate) struct UnpinArguments {
 }
 
 async fn unpin(arguments: &UnpinArguments) -> anyhow::Result<ExitCode> {
-    let mut vault = arguments.vault.resolve()?.open_to_write().await?;
+    let mut vault = arguments
+        .vault
+        .resolve(crate::cli::legacy::outcome())?
+        .open_to_write(crate::cli::legacy::outcome())
+        .await?;
     let number = vault.unpin(arguments.snapshot).await?;
     outln!("Unpinned snapshot {} (commit {number})", arguments.snapshot);
     Ok(ExitCode::SUCCESS)

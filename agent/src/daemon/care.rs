@@ -174,8 +174,9 @@ async fn top(context: &Context) -> Result<String, Error> {
     let vault = context.open_vault().await?;
     let points = Points::find(vault.chain()).await?;
     let newest = points.newest().await?;
-    let mut usage =
-        Usage::read(vault.chain(), &points, &newest, 3_600_000, Tally::default()).await?;
+    let usage = Usage::read(vault.chain(), &points, newest, 3_600_000, Tally::default()).await?;
+    // The text names the revision, and `status` reports what the vault has lost.
+    let mut usage = holdfast_policies::outcome::Outcome::new(false).take(usage);
     if usage.history_bytes > usage.live_bytes {
         usage.resources.sort_by_key(|row| Reverse(row.written_bytes));
     }

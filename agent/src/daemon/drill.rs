@@ -2,6 +2,7 @@
 
 use crate::config::DrillConfig;
 use crate::vaults::ConnectKms;
+use holdfast_policies::outcome::Noted;
 use holdfast_restore::drill::{DrillReport, DrillRequest, KubernetesOptions, drill};
 use holdfast_restore::select::Selected;
 use holdfast_restore::server::ServerProgram;
@@ -20,7 +21,7 @@ pub trait Drill: Send + Sync {
     async fn prove(
         &self,
         vault: &mut Vault,
-        selected: Selected,
+        selected: Noted<Selected>,
         is_recorded: bool,
         config: &DrillConfig,
     ) -> Result<DrillReport, String>;
@@ -46,12 +47,12 @@ impl Drill for SandboxDrill {
     async fn prove(
         &self,
         vault: &mut Vault,
-        selected: Selected,
+        selected: Noted<Selected>,
         is_recorded: bool,
         config: &DrillConfig,
     ) -> Result<DrillReport, String> {
         let server = ServerProgram::named_or_bundled(config.server_binary.as_deref());
-        let mut request = DrillRequest::new(selected.number, server, &config.directory);
+        let mut request = DrillRequest::new(selected.peek().number, server, &config.directory);
         (request.selected, request.record) = (selected, is_recorded);
         request.kubernetes = config.kubernetes(self.0.clone());
         request.boot_deadline = request.boot_deadline.min(config.timeout);

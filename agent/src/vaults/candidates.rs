@@ -110,7 +110,7 @@ async fn of_stores(
         Some(opened) => opened.as_ref().ok().map(|(own, state)| (own, state)),
     };
     if let Some((own, state)) = own_chain {
-        remove_superseded(&mut listed, own, state.selected.number).await;
+        remove_superseded(&mut listed, own, state.selected.peek().number).await;
     }
     let is_read = |chain: &MarkedRelief| chain.relief.cluster == vault.access().cluster();
     if let Some(read) = listed.iter().map(|one| one.chain.clone()).find(is_read) {

@@ -133,7 +133,7 @@ impl Browse<'_> {
             false => "",
         };
         self.states.push((label, format!("{time}revision {}{history}", point.revision)));
-        self.warnings.extend(point.selected.warnings().map(|text| format!("{label}: {text}")));
+        self.warnings.extend(point.warnings.iter().map(|text| format!("{label}: {text}")));
         Ok(point)
     }
 

@@ -4,6 +4,7 @@
 
 use askama::Template;
 use holdfast_policies::duration;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::point::Points;
 use holdfast_restore::text;
 use holdfast_restore::usage::{Row, Tally, Usage};
@@ -68,7 +69,9 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
     let (window_ms, points) =
         (duration::millis(duration::parse(since)?), Points::find(chain).await?);
     let tally = Tally::new(request.console.settings.layout.clone(), 2);
-    let mut usage = Usage::read(chain, &points, &points.newest().await?, window_ms, tally).await?;
+    let usage = Usage::read(chain, &points, points.newest().await?, window_ms, tally).await?;
+    // The page shows the caveats among the notes of the usage.
+    let mut usage = Outcome::new(false).take(usage);
     usage.truncate(ROWS);
     let windows =
         WINDOWS.into_iter().filter(|_| usage.since_ms.is_some()).map(|(text, word)| Link {

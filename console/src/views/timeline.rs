@@ -223,7 +223,7 @@ impl Choice {
         if let Ok(None) = state::find(chain, &point.selected, &request.reader(), &namespace).await {
             commands.swap(0, 1);
         }
-        let mut warnings = Vec::from_iter(point.selected.warnings().map(str::to_owned));
+        let mut warnings = point.warnings.clone();
         if point.selected.is_from_earlier_history(chain) {
             warnings.push("this state is from an earlier timeline of the cluster".to_owned());
         }

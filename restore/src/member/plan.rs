@@ -14,6 +14,7 @@ use holdfast_core::disk::free_bytes;
 use holdfast_core::ids;
 use holdfast_core::membership::{Founding, InitialClusterError};
 use holdfast_core::versions::{EtcdVersion, V3_4, VersionError};
+use holdfast_policies::outcome::Noted;
 use holdfast_vault::format::hex;
 use holdfast_vault::proto::{Facts, HighWater};
 use serde::Serialize;
@@ -23,7 +24,6 @@ use crate::node::EtcdManifest;
 use crate::node::start::{Start, TlsFiles, default_client_urls};
 use crate::read::select::Selected;
 use crate::read::state::StateSize;
-use crate::support::note::Note;
 use crate::support::text;
 
 pub use crate::node::quota::Quota;
@@ -31,6 +31,9 @@ pub use crate::support::shell::shell_line;
 pub use bump::{BUMP_MARGIN, BumpChoice, BumpDecision, InvalidBump};
 pub use joining::Joining;
 pub(crate) use joining::joining_flags;
+
+const DISK_MAY_FILL: &str = "the disk may be too small; if it gets full, the restore stops and the \
+    existing member stays unchanged";
 
 /// Space for the log: one preallocated WAL segment, and as much again for the first minutes.
 const LOG_BYTES: u64 = 2 * 64_000_000;
@@ -144,7 +147,7 @@ pub struct RestorePlan {
     /// What is left out.
     pub dropped: Vec<String>,
     /// What the operator should know.
-    pub notes: Vec<Note>,
+    pub notes: Vec<String>,
     /// The command that starts etcd on it.
     pub command: Vec<String>,
     /// How kubelet starts it, if it does.
@@ -249,7 +252,7 @@ impl RestorePlan {
         snapshot: &PlannedSnapshot<'_>,
         request: &RestoreRequest,
         host: &Host,
-    ) -> Result<RestorePlan, PlanError> {
+    ) -> Result<Noted<RestorePlan>, PlanError> {
         let PlannedSnapshot { vault, selected, facts, high_water, size } = snapshot;
         let target = target(request, facts)?;
         check_data_version(facts, target)?;
@@ -273,16 +276,17 @@ impl RestorePlan {
         let command = start_command("etcd", &member, &place, &request.tls);
         let command = quota.add_to(&command, size.database_bytes);
         let mut notes = selected.notes.clone();
-        notes.extend(quota.note(size.database_bytes));
-        notes.extend(print::startup_problems(&member, &place, request).iter().map(Note::remark));
-        notes.extend(print::warnings(snapshot, &bump, revision, request).iter().map(Note::remark));
+        notes.extend(request.tls.missing(&member.peer_urls, &member.client_urls));
+        notes.extend(print::notes(snapshot, &bump, revision, request));
         if host.free_bytes.is_some_and(|free| free < need_bytes) {
-            notes.push(Note::remark("the disk may be too small; if it gets full, the restore stops and the existing member stays unchanged"));
+            notes.push(DISK_MAY_FILL.to_owned());
         }
+        let mut caveats = print::startup_problems(&place, request);
+        caveats.extend(quota.caveat(size.database_bytes));
         let kubelet = joining::kubelet(request, &member, &place);
         let joining = Joining::make(&member, &facts.members, &request.tls);
         let moved_aside = place.occupied.then(|| place.aside(host.now_ms));
-        Ok(RestorePlan {
+        let plan = RestorePlan {
             vault: (*vault).to_owned(),
             snapshot: selected.number,
             reason: selected.reason.clone(),
@@ -312,7 +316,8 @@ impl RestorePlan {
             command,
             kubelet,
             joining,
-        })
+        };
+        Ok(Noted::new(plan).with(caveats))
     }
 
     /// The new single-member cluster.

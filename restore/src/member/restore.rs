@@ -5,6 +5,7 @@
 //! files, all durable → compare HashKV, if requested → swap the directories. The existing data
 //! directory stays unchanged until the swap. A failed restore removes what it built.
 
+use holdfast_policies::outcome::{Noted, Permit};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -161,13 +162,13 @@ impl Steps {
 pub async fn restore(
     state: &StateReader,
     plan: &RestorePlan,
-    options: ReadOptions,
     now_ms: i64,
-) -> Result<RestoreReport, RestoreError> {
+    _: &Permit,
+) -> Result<Noted<RestoreReport>, RestoreError> {
     let mut steps = Steps::begin();
     let recovered = recover(&plan.place, &mut DurableOps)?;
     let workspace = Workspace::prepare(&plan.place, &mut DurableOps)?;
-    let built = build_and_verify(state, plan, options, &workspace, &mut steps).await;
+    let built = build_and_verify(state, plan, &workspace, &mut steps).await;
     let (built, hash) = match built {
         Ok(built) => built,
         Err(error) => {
@@ -181,11 +182,11 @@ pub async fn restore(
     let moved_aside = workspace.swap_in(&mut DurableOps, now_ms)?;
     steps.done("put in place");
     let BuiltMember { rebuilt, copied: Copied { verified, .. }, .. } = built;
-    Ok(RestoreReport {
+    let report = RestoreReport {
         data_dir: plan.place.data_dir.clone(),
         moved_aside,
         size_bytes: rebuilt.summary.size_bytes,
-        quota_warning: plan.quota.warning(rebuilt.summary.size_bytes),
+        quota_warning: plan.quota.caveat(rebuilt.summary.size_bytes).map(|it| it.text().to_owned()),
         counts: rebuilt.counts,
         revision: rebuilt.revision,
         served_revision: rebuilt.served_revision,
@@ -200,13 +201,13 @@ pub async fn restore(
         kubelet: plan.kubelet.clone(),
         joining: plan.joining.clone(),
         cleaned_up: recovered != Recovered::Clean,
-    })
+    };
+    Ok(Noted::new(report))
 }
 
 async fn build_and_verify(
     state: &StateReader,
     plan: &RestorePlan,
-    options: ReadOptions,
     workspace: &Workspace,
     steps: &mut Steps,
 ) -> Result<(BuiltMember, Option<MatchingHash>), RestoreError> {
@@ -215,7 +216,7 @@ async fn build_and_verify(
         made_up_ttl_seconds: plan.made_up_ttl_seconds,
         ..RebuildSpec::new(plan.founding()?, plan.target)
     };
-    let built = build_member(state, workspace.build_dir(), spec, options).await?;
+    let built = build_member(state, workspace.build_dir(), spec, ReadOptions::default()).await?;
     steps.done("rebuild");
     let hash = if plan.prove_hash { built.compare_hash().await? } else { None };
     if hash.is_some() {

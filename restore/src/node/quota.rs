@@ -1,10 +1,10 @@
 //! Whether the restored database fits into etcd's quota. Above it, etcd refuses all writes.
 
+use holdfast_policies::outcome::{Caveat, Kind};
 use holdfast_vault::proto::Facts;
 use serde::Serialize;
 
 use crate::node::EtcdManifest;
-use crate::support::note::Note;
 use crate::support::text;
 
 /// etcd's quota without `--quota-backend-bytes`.
@@ -47,21 +47,20 @@ impl Quota {
         command.iter().cloned().chain(flag.into_iter().flatten()).collect()
     }
 
-    /// A warning if a database of this size leaves less than a fifth of it.
-    pub fn warning(&self, size_bytes: u64) -> Option<String> {
-        self.note(size_bytes).map(|note| note.to_string())
-    }
-
-    /// [`Quota::warning`] as a note.
-    pub(crate) fn note(&self, size_bytes: u64) -> Option<Note> {
+    /// The caveat if a database of this size leaves less than a fifth of it.
+    pub fn caveat(&self, size_bytes: u64) -> Option<Caveat> {
+        let kind = if size_bytes > self.bytes { Kind::QuotaExceeded } else { Kind::QuotaNear };
         is_nearly_full(size_bytes, self.bytes).then(|| {
-            Note::warning(format!(
-                "the database has {}, and {} is {}. Above it etcd refuses writes: its \
+            Caveat::new(
+                kind,
+                format!(
+                    "the database has {}, and {} is {}. Above it etcd refuses writes: its \
                  settings need a higher --quota-backend-bytes",
-                text::bytes(size_bytes),
-                self.source,
-                text::bytes(self.bytes)
-            ))
+                    text::bytes(size_bytes),
+                    self.source,
+                    text::bytes(self.bytes)
+                ),
+            )
         })
     }
 }

@@ -44,7 +44,7 @@ impl Search<'_> {
     }
 
     async fn newest_state(&self) -> Result<(State, Selected), SearchError> {
-        let (chain, newest) = (self.past.chain, self.past.points.newest().await?);
+        let (chain, newest) = (self.past.chain, self.past.points.newest().await?.legacy());
         let draft = Draft::read(chain, &newest, self.reader, Box::new(|key| key[0] != "events"));
         Ok((draft.await?.finish(chain, &newest, self.reader)?, newest))
     }

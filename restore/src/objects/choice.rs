@@ -329,7 +329,7 @@ impl Search<'_> {
     fn warn_of(&self, deletions: &[Trace], states: &[(Selected, Mark)], earliest: Mark) {
         let (past, breaks) = (&self.past, &self.past.breaks);
         for (state, next) in states {
-            state.warnings().for_each(|text| self.warn_if(true, text));
+            // legacy: the caveats of `state` were warnings here.
             self.warn_if(state.is_from_earlier_history(past.chain), REPLACED);
             self.warn_if(past.mark_after(state) < *next, MAY_LACK);
             self.is_blind.set(self.is_blind.get() || state.is_ambiguous);

@@ -239,7 +239,8 @@ impl Search<'_> {
         self.warn_of_other_lives(gone, &all);
         past.gaps_after(gone.first()).iter().for_each(|text| self.warn_if(true, text));
         let present = Vec::from_iter(places.iter().filter(|place| !has(gone, place)).cloned());
-        let base = if present.is_empty() { None } else { Some(past.points.newest().await?) };
+        let base =
+            if present.is_empty() { None } else { Some(past.points.newest().await?.legacy()) };
         let mut choice = self.before(gone.to_vec(), base, None).await?;
         choice.roots.extend(present);
         choice.replaced = replaced(&last);
@@ -282,7 +283,7 @@ impl Search<'_> {
 
     /// All that matches in the newest state, after these deletions were undone.
     async fn newest(&self, undone: Vec<Trace>) -> Result<Choice, SearchError> {
-        let newest = point::select(self.past.chain, None).await?;
+        let newest = point::select(self.past.chain, None).await?.legacy();
         let mut choice = self.matching(&newest, NEWEST).await?;
         (choice.replaced, choice.undone) = (replaced(&undone), undone);
         Ok(choice)
@@ -353,7 +354,7 @@ pub async fn targets(
     if selection.is_built_in() || !selection.has_types() {
         return Ok(selection.targets(Resources::built_in())?);
     }
-    let selected = point::select(chain, None).await?;
+    let selected = point::select(chain, None).await?.legacy();
     let draft = Draft::read(chain, &selected, reader, Box::new(|it| it[0] == DEFINITIONS));
     let state = draft.await?.finish(chain, &selected, reader)?;
     Ok(selection.targets(&state.resources)?)

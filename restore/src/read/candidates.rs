@@ -2,20 +2,20 @@
 //! chooses another, and how far the store may reach beyond it.
 
 use holdfast_policies::choice::{Candidate, Holder, Position, Quality, Timeline};
+use holdfast_policies::outcome::{Caveat, Kind, Noted, Weight};
 use holdfast_vault::Vault;
 use holdfast_vault::log::Until;
 use holdfast_vault::proto::{CatalogueEntry, Facts};
 
 use super::point::{self, PointError, Points};
 use super::select::Selected;
-use crate::support::note::Note;
 
 /// A store's default state.
 #[non_exhaustive]
 #[derive(Debug, Clone)]
 pub struct DefaultState {
     /// How to read it.
-    pub selected: Selected,
+    pub selected: Noted<Selected>,
     /// The time up to which it is complete.
     pub time_ms: i64,
     /// The state itself.
@@ -38,8 +38,11 @@ pub async fn find_default_state(vault: &Vault) -> Result<DefaultState, PointErro
 /// # Errors
 /// That log cannot be read.
 #[holdfast_vault::boxed]
-pub async fn default_state(vault: &Vault, newest: Selected) -> Result<DefaultState, PointError> {
-    let entry = entry_of(vault, &newest);
+pub async fn default_state(
+    vault: &Vault,
+    newest: Noted<Selected>,
+) -> Result<DefaultState, PointError> {
+    let entry = entry_of(vault, newest.peek());
     // A body that cannot be read fails the restore itself, with the cause.
     let facts = vault.facts(&entry).await.unwrap_or_default();
     let whole = match facts.first_missing_revision() {
@@ -49,9 +52,9 @@ pub async fn default_state(vault: &Vault, newest: Selected) -> Result<DefaultSta
     let Some((base, whole)) = whole else {
         return Ok(state(vault, with_loss_named(vault, newest, &facts), &facts).await);
     };
-    let (number, revision) = (entry.number, newest.revision(entry.revision));
-    let mut selected = Points::find(vault.chain()).await?.continue_from(base, Until::End).await?;
-    selected.notes.push(passed_over(number, base));
+    let (number, revision) = (entry.number, newest.peek().revision(entry.revision));
+    let selected = Points::find(vault.chain()).await?.continue_from(base, Until::End).await?;
+    let selected = selected.with([passed_over(number, base)]);
     let name = number.to_string();
     let mut incomplete = Candidate::new(Holder::IncompleteSnapshot, &name, Position::default());
     (incomplete.quality, incomplete.bound.revision) = (Quality::Partial, revision);
@@ -66,28 +69,27 @@ pub async fn default_state(vault: &Vault, newest: Selected) -> Result<DefaultSta
 }
 
 /// The chosen revision from a whole snapshot, if its own lacks records and the log leads there.
-/// Otherwise a warning names the loss. `may_change`: no snapshot was named.
+/// Otherwise a caveat names the loss. `may_change`: no snapshot was named.
 ///
 /// # Errors
 /// That log cannot be read.
 #[holdfast_vault::boxed]
 pub async fn prefer_whole(
     vault: &Vault,
-    chosen: Selected,
+    chosen: Noted<Selected>,
     may_change: bool,
-) -> Result<Selected, PointError> {
-    let entry = entry_of(vault, &chosen);
+) -> Result<Noted<Selected>, PointError> {
+    let entry = entry_of(vault, chosen.peek());
     let facts = vault.facts(&entry).await.unwrap_or_default();
-    let revision = chosen.revision(entry.revision);
+    let revision = chosen.peek().revision(entry.revision);
     if may_change
         && let Some((base, _)) = last_whole(vault, &facts).await
         && base.revision <= revision
     {
         let points = Points::find(vault.chain()).await?;
-        let mut whole = points.continue_from(base, Until::Revision(revision)).await?;
-        if whole.revision(base.revision) == revision {
-            whole.notes.push(passed_over(entry.number, base));
-            return Ok(whole);
+        let whole = points.continue_from(base, Until::Revision(revision)).await?;
+        if whole.peek().revision(base.revision) == revision {
+            return Ok(whole.with([passed_over(entry.number, base)]));
         }
     }
     Ok(with_loss_named(vault, chosen, &facts))
@@ -104,45 +106,48 @@ async fn last_whole<'a>(vault: &'a Vault, lossy: &Facts) -> Option<(&'a Catalogu
     None
 }
 
-fn passed_over(number: u64, whole: &CatalogueEntry) -> Note {
-    Note::warning(format!(
+fn passed_over(number: u64, whole: &CatalogueEntry) -> Caveat {
+    let text = format!(
         "snapshot {number} lacks records, because its member had lost them, so snapshot {} counts",
         whole.number
-    ))
+    );
+    Caveat::new(Kind::SnapshotPassedOver, text)
 }
 
 /// An earlier loss is named only as long as the vault has the snapshot from before it.
-fn with_loss_named(vault: &Vault, mut selected: Selected, facts: &Facts) -> Selected {
-    let lack =
-        format!("snapshot {} lacks records, because its member had lost them", selected.number);
-    selected.notes.extend(match vault.chain().catalogue().get(facts.whole_snapshot()) {
-        Some(CatalogueEntry { number, revision, .. }) => Some(Note::doubt(format!(
-            "{lack}; --snapshot {number} gives all of revision {revision}"
-        ))),
-        None => facts.first_missing_revision().map(|_| Note::doubt(lack)),
-    });
-    selected
+fn with_loss_named(vault: &Vault, selected: Noted<Selected>, facts: &Facts) -> Noted<Selected> {
+    let number = selected.peek().number;
+    let lack = format!("snapshot {number} lacks records, because its member had lost them");
+    let text = match vault.chain().catalogue().get(facts.whole_snapshot()) {
+        Some(CatalogueEntry { number, revision, .. }) => {
+            Some(format!("{lack}; --snapshot {number} gives all of revision {revision}"))
+        }
+        None => facts.first_missing_revision().map(|_| lack),
+    };
+    selected.with(text.map(|text| Caveat::new(Kind::RecordsMissing, text)))
 }
 
 /// A selected state, whose snapshot has these facts.
-pub(crate) async fn state(vault: &Vault, selected: Selected, facts: &Facts) -> DefaultState {
-    let entry = entry_of(vault, &selected);
+pub(crate) async fn state(vault: &Vault, noted: Noted<Selected>, facts: &Facts) -> DefaultState {
+    let selected = noted.peek();
+    let entry = entry_of(vault, selected);
     let position = Position::new(selected.revision(entry.revision), entry.raft_index);
     let mut candidate = Candidate::new(Holder::Vault, vault.store().address(), position);
     candidate.last_entry = (facts.raft_term, entry.raft_index);
     if facts.auth_enabled || facts.user_count > 0 {
         candidate.bound.raft_index = entry.raft_index;
     }
-    if let Some(doubt) = selected.doubt() {
-        let served = point::high_water(vault.chain(), &selected).await.revision;
+    if let Some(doubt) = noted.obstacle() {
+        let served = point::high_water(vault.chain(), selected).await.revision;
         (candidate.quality, candidate.bound.revision) =
             (Quality::Partial, served.max(position.revision));
-        let advice = if selected.loss.is_some() { "; see `holdfast vault check`" } else { "" };
-        candidate.text = format!("the vault may lack writes: {doubt}{advice}");
+        let is_damage = doubt.weight() == Weight::Loss && doubt.kind() != Kind::RecordsMissing;
+        let advice = if is_damage { "; see `holdfast vault check`" } else { "" };
+        candidate.text = format!("the vault may lack writes: {}{advice}", doubt.text());
     }
     let logged_ms = selected.log.as_ref().map_or(0, |log| log.time_ms.max(log.complete_ms));
     let time_ms = logged_ms.max(entry.moment_ms());
-    DefaultState { selected, time_ms, candidate, incomplete: None }
+    DefaultState { selected: noted, time_ms, candidate, incomplete: None }
 }
 
 fn entry_of(vault: &Vault, selected: &Selected) -> CatalogueEntry {

@@ -5,6 +5,7 @@
 
 use holdfast_core::buckets::{KEY, LEASE, Lease, SmallBuckets};
 use holdfast_core::compaction::ScanError;
+use holdfast_policies::outcome::Noted;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::proto::CatalogueEntry;
 use holdfast_vault::snapshot::{ReadOptions, SnapshotError, SnapshotReader};
@@ -64,7 +65,7 @@ pub fn candidate(entry: &CatalogueEntry) -> Candidate {
 ///
 /// # Errors
 /// See [`SelectError`].
-pub fn select_in(chain: &Chain, selector: Selector) -> Result<Selected, SelectError> {
+pub fn select_in(chain: &Chain, selector: Selector) -> Result<Noted<Selected>, SelectError> {
     let candidates: Vec<Candidate> = chain.catalogue().entries().map(candidate).collect();
     select_from(Origin::of(chain), &candidates, selector, chain.access().clock().now_ms())
 }

@@ -182,6 +182,7 @@ impl<'a> Past<'a> {
             }
             found => found,
         }
+        .map(|it| it.legacy())
     }
 
     /// The writes of some keys from a time on, newest first.
@@ -253,8 +254,9 @@ impl<'a> Past<'a> {
         }
 
         let deleted = HashSet::from_iter(traces.iter().map(|trace| trace.key.clone()));
-        let newest =
-            async { self.versions(&self.points.newest().await?, wanted, Some(deleted)).await };
+        let newest = async {
+            self.versions(&self.points.newest().await?.legacy(), wanted, Some(deleted)).await
+        };
         let (newest, followed) = futures::join!(newest, self.follow_writes(&mut traces, since_ms));
         let (history, newest) = (self.end().history, self.or_damage(newest));
         followed?;

@@ -2,22 +2,22 @@
 //!
 //! Without a log this is [`super::select`]. The log comes before a later snapshot that is cut back,
 //! because it knows the leases of that moment. If a restore may give less than was asked for, or
-//! than the vault holds, a warning says so.
+//! than the vault holds, a caveat says so.
 
 mod deletion;
+mod time;
 
+use holdfast_policies::outcome::{Caveat, Kind, Noted};
 use holdfast_vault::Vault;
 use holdfast_vault::chain::{Chain, Gap};
-use holdfast_vault::log::{Log, LogTail, Obstacle, TimeDoubt, Until};
-use holdfast_vault::proto::{CatalogueEntry, HighWater, LogEpoch};
+use holdfast_vault::log::{Log, LogTail, Obstacle, Until};
+use holdfast_vault::proto::{CatalogueEntry, HighWater};
 use holdfast_vault::restorable::{Restorable, Scope, Span, open_newest_seeds};
 use holdfast_vault::snapshot::{SnapshotError, SnapshotReader};
 
 use crate::read::browse::BrowseError;
 use crate::read::fetch::{self, select_in};
 use crate::read::select::{SelectError, Selected, Selector};
-use crate::support::note::Note;
-pub use crate::support::note::WARNING;
 use crate::support::origin::Origin;
 use crate::support::text;
 
@@ -79,88 +79,51 @@ pub struct Points<'a> {
 ///
 /// # Errors
 /// See [`PointError`].
-pub async fn select(chain: &Chain, selector: Option<Selector>) -> Result<Selected, PointError> {
-    if let Some(Selector::Number(_) | Selector::Revision(_)) = selector {
-        return select_known(chain, selector).await;
-    }
-    let (selected, lost) = futures::join!(select_known(chain, selector), chain.lost_head());
-    let selected = selected?.with_lost_head(lost);
-    let doubt = match selector {
-        Some(Selector::Time(time_ms)) => clock_doubt(chain, &selected, time_ms).await,
-        _ => None,
-    };
-    Ok(selected.with_warnings(Vec::from_iter(doubt)))
-}
-
-/// Warns if the choice for a time depends on a clock that disagreed with the store's: that of the
-/// chosen snapshot, of the log after it, or of a later snapshot that the store's would have chosen.
-async fn clock_doubt(chain: &Chain, selected: &Selected, time_ms: i64) -> Option<String> {
-    let base = chain.catalogue().get(selected.number)?;
-    let own = match chain.clock_skew(base).await {
-        Ok(skew) => skew.map(|skew| (format!("snapshot {}", base.number), skew)),
-        Err(error) => {
-            return Some(format!("cannot check the clock of snapshot {}: {error}", base.number));
-        }
-    };
-    // The epochs that have dated the chosen revisions, and the one after them.
-    let epochs = chain.head().log_epochs().iter().rev();
-    let epochs = epochs.filter(|epoch| {
-        epoch.lineage_id == base.lineage_id
-            && epoch.after_revision <= selected.revision(base.revision)
-    });
-    let first = epochs.clone().find(|epoch| epoch.after_revision < base.revision);
-    let mut epochs = epochs.filter(|epoch| first.is_none_or(|first| first.epoch <= epoch.epoch));
-    let of_log = epochs.find_map(LogEpoch::clock_skew).map(|skew| ("the log".to_owned(), skew));
-    let of_later = chain.catalogue().entries().find_map(|entry| {
-        let skew = entry.clock_skew().filter(|_| entry.number > base.number)?;
-        let is_before = entry.moment_ms().saturating_sub(skew.ahead_ms) <= time_ms;
-        is_before.then(|| (format!("snapshot {}", entry.number), skew))
-    });
-    let (what, skew) = own.or(of_log).or(of_later)?;
-    let side = if skew.ahead_ms < 0 { "behind" } else { "ahead of" };
-    Some(format!(
-        "{what} was dated by a clock that was {} {side} the store's. Unless the store's was wrong, \
-         this is not the state of the requested time; check the result, or choose by `--revision`",
-        text::span(skew.ahead_ms.saturating_abs())
-    ))
-}
-
-#[holdfast_vault::boxed]
-async fn select_known(chain: &Chain, selector: Option<Selector>) -> Result<Selected, PointError> {
+pub async fn select(
+    chain: &Chain,
+    selector: Option<Selector>,
+) -> Result<Noted<Selected>, PointError> {
     match selector {
-        Some(time @ Selector::Time(time_ms)) if chain.head().log_epochs().is_empty() => {
-            let selected = select_in(chain, time)?;
-            let known_ms =
-                chain.catalogue().get(selected.number).map_or(0, CatalogueEntry::moment_ms);
-            Ok(selected.with_warnings(Vec::from_iter(shortfall(known_ms, time_ms))))
-        }
         Some(Selector::Revision(revision)) => {
             Points::find(chain).await?.at_revision(revision, None).await
         }
-        _ if chain.head().log_epochs().is_empty() => {
-            Ok(select_in(chain, selector.unwrap_or_default())?)
+        Some(Selector::Time(time_ms)) => time::select(chain, time_ms).await,
+        Some(number @ Selector::Number(_)) => Ok(select_in(chain, number)?),
+        Some(Selector::Latest) | None => {
+            let (selected, lost) = futures::join!(newest(chain, selector), lost_head(chain));
+            Ok(selected?.with(lost))
         }
-        Some(snapshot @ (Selector::Latest | Selector::Number(_))) => {
-            Ok(select_in(chain, snapshot)?)
-        }
-        None => Points::of_newest(chain).await?.newest().await,
-        Some(Selector::Time(time_ms)) => Points::find(chain).await?.at_time(time_ms).await,
     }
 }
 
-/// Warns if a revision was taken from an earlier history, or if the last one has another of its
+#[holdfast_vault::boxed]
+async fn newest(chain: &Chain, selector: Option<Selector>) -> Result<Noted<Selected>, PointError> {
+    match selector.is_some() || chain.head().log_epochs().is_empty() {
+        true => Ok(select_in(chain, Selector::Latest)?),
+        false => Points::of_newest(chain).await?.newest().await,
+    }
+}
+
+async fn lost_head(chain: &Chain) -> Option<Caveat> {
+    let Gap { name, detail } = chain.lost_head().await?;
+    Some(Caveat::new(Kind::HeadLost, format!("{name}: {detail}")))
+}
+
+/// Notes if a revision was taken from an earlier history, or if the last one has another of its
 /// number.
-fn with_history_warning(
+fn with_history_note(
     chain: &Chain,
     spans: &[Span],
-    selected: Selected,
+    mut selected: Noted<Selected>,
     revision: i64,
-) -> Selected {
-    if selected.is_from_earlier_history(chain) {
-        return selected.with_warnings(vec![format!(
+) -> Noted<Selected> {
+    if selected.peek().is_from_earlier_history(chain) {
+        let text = format!(
             "this is revision {revision} of an earlier history; the cluster's present one does not \
              give it"
-        )]);
+        );
+        selected.add(Kind::OtherTimeline, text);
+        return selected;
     }
     let own = chain.head().lineage.as_ref().filter(|it| revision > it.fork_revision);
     let ends = spans.iter().map(|it| (&it.base, it.route.through));
@@ -169,14 +132,14 @@ fn with_history_warning(
         own.is_some_and(|own| base.lineage_id == own.parent_id)
             && (base.compact_revision..=*last).contains(&revision)
     });
-    let warning = other.map(|(base, _)| {
-        format!(
-            "the history before the cluster's last restore has another revision {revision}; choose \
-             that one with --time, or add --snapshot {}",
-            base.number
-        )
-    });
-    Selected { is_ambiguous: warning.is_some(), ..selected }.with_warnings(Vec::from_iter(warning))
+    let Some((base, _)) = other else { return selected };
+    let text = format!(
+        "the history before the cluster's last restore has another revision {revision}; choose \
+         that one with --time, or add --snapshot {}",
+        base.number
+    );
+    selected.add(Kind::OtherTimeline, text);
+    selected.map(|selected| Selected { is_ambiguous: true, ..selected })
 }
 
 /// Opens what was selected, with all records of the log.
@@ -194,9 +157,10 @@ pub async fn high_water(chain: &Chain, selected: &Selected) -> HighWater {
         Some(tail) => tail.log().newest().await,
         None => async { Log::list_ends(chain).await?.newest().await }.await,
     };
-    // A log that cannot be read must not prevent the restore of a snapshot.
+    // A log that cannot be read must not prevent the restore of a snapshot. The margin by which a
+    // revision is raised covers what it may hold.
     let last = last.unwrap_or_else(|error| {
-        tracing::warn!(%error, "cannot read the high-water mark of the revision log");
+        tracing::info!(%error, "cannot read the high-water mark of the revision log");
         None
     });
     let mut mark = chain.head().high_water.unwrap_or_default();
@@ -239,17 +203,18 @@ impl<'a> Points<'a> {
     /// # Errors
     /// See [`PointError`].
     #[holdfast_vault::boxed]
-    pub async fn newest(&self) -> Result<Selected, PointError> {
+    pub async fn newest(&self) -> Result<Noted<Selected>, PointError> {
         let latest = select_in(self.chain, Selector::Latest)?;
+        let number = latest.peek().number;
         let Some(span) = &self.restorable.newest else {
             return Ok(self.with_broken(latest, Until::End).await);
         };
         let (base, tail) = (&span.base, self.tail(&span.base, Until::End).await?);
-        let Some(reason) = self.restorable.broken.get(&latest.number) else {
+        let Some(reason) = self.restorable.broken.get(&number) else {
             return Ok(self.with_tail(latest, base, tail));
         };
         let mut selected = self.with_earlier(base, tail)?;
-        selected.warn_of_loss(format!("snapshot {} is broken: {reason}", latest.number));
+        selected.add(Kind::SnapshotBroken, format!("snapshot {number} is broken: {reason}"));
         Ok(selected)
     }
 
@@ -258,7 +223,7 @@ impl<'a> Points<'a> {
         &self,
         base: &CatalogueEntry,
         until: Until,
-    ) -> Result<Selected, PointError> {
+    ) -> Result<Noted<Selected>, PointError> {
         self.with_earlier(base, self.tail(base, until).await?)
     }
 
@@ -280,8 +245,8 @@ impl<'a> Points<'a> {
         &self,
         snapshot: Selector,
         revision: i64,
-    ) -> Result<Selected, PointError> {
-        let entry = self.chain.catalogue().get(select_in(self.chain, snapshot)?.number);
+    ) -> Result<Noted<Selected>, PointError> {
+        let entry = self.chain.catalogue().get(select_in(self.chain, snapshot)?.peek().number);
         self.at_revision(revision, Some(entry.map_or(&[][..], |it| &it.lineage_id))).await
     }
 
@@ -294,7 +259,7 @@ impl<'a> Points<'a> {
         &self,
         revision: i64,
         only: Option<&[u8]>,
-    ) -> Result<Selected, PointError> {
+    ) -> Result<Noted<Selected>, PointError> {
         let chain = self.chain;
         let entries = chain.catalogue().entries().rev();
         let entries = entries.filter(|entry| only.is_none_or(|only| entry.lineage_id == only));
@@ -345,8 +310,10 @@ impl<'a> Points<'a> {
             && let Some(base) = broken.iter().find(|entry| entry.revision < revision)
         {
             let base = select_in(chain, Selector::Number(base.number))?;
-            selected = Some(self.with_broken(base, Until::Revision(revision)).await)
-                .filter(|found| found.log.as_ref().is_some_and(|tail| tail.through == revision));
+            selected =
+                Some(self.with_broken(base, Until::Revision(revision)).await).filter(|found| {
+                    found.peek().log.as_ref().is_some_and(|tail| tail.through == revision)
+                });
         }
         let mut selected =
             selected.map_or_else(contained, Ok).map_err(|snapshots| match short {
@@ -358,43 +325,9 @@ impl<'a> Points<'a> {
                 None => snapshots.into(),
             })?;
         if only.is_none() {
-            selected = with_history_warning(chain, &self.restorable.spans, selected, revision);
+            selected = with_history_note(chain, &self.restorable.spans, selected, revision);
         }
         Ok(selected)
-    }
-
-    #[holdfast_vault::boxed]
-    async fn at_time(&self, time_ms: i64) -> Result<Selected, PointError> {
-        let selected = select_in(self.chain, Selector::Time(time_ms))?;
-        let mut entries = self
-            .chain
-            .catalogue()
-            .entries()
-            .rev()
-            .skip_while(|entry| entry.number > selected.number);
-        let Some(base) = entries.next() else { return Ok(selected) };
-        let is_broken = self.restorable.broken.contains_key(&base.number);
-        let tail =
-            if is_broken { None } else { Some(self.tail(base, Until::Time(time_ms)).await?) };
-        let mut before = entries.take_while(|entry| entry.lineage_id == base.lineage_id);
-        // Some snapshots have the time at which their round began, and revisions from later.
-        if tail.as_ref().is_none_or(|tail| tail.through == tail.after && time_ms < base.time_ms)
-            && let Some(before) =
-                before.find(|entry| !self.restorable.broken.contains_key(&entry.number))
-        {
-            let earlier = self.tail(before, Until::Time(time_ms)).await?;
-            let is_exact = earlier.continues && earlier.doubt.is_none();
-            let is_useful = earlier.through < base.revision || is_broken;
-            if is_exact && is_useful || is_broken && earlier.through >= base.revision {
-                let doubts = time_doubts(before, &earlier, time_ms);
-                return Ok(self.with_earlier(before, earlier)?.with_warnings(doubts));
-            }
-        }
-        let Some(tail) = tail else {
-            return Ok(self.with_broken(selected, Until::Time(time_ms)).await);
-        };
-        let doubts = time_doubts(base, &tail, time_ms);
-        Ok(self.with_tail(selected, base, tail).with_warnings(doubts))
     }
 
     async fn tail(&self, base: &CatalogueEntry, until: Until) -> Result<LogTail, SnapshotError> {
@@ -403,140 +336,90 @@ impl<'a> Points<'a> {
 
     /// Adds the log to a broken snapshot. That restores nothing, but single keys can still be read.
     #[holdfast_vault::boxed]
-    async fn with_broken(&self, mut selected: Selected, until: Until) -> Selected {
-        let number = selected.number;
+    async fn with_broken(&self, mut selected: Noted<Selected>, until: Until) -> Noted<Selected> {
+        let number = selected.peek().number;
         let (Some(base), Some(reason)) =
             (self.chain.catalogue().get(number), self.restorable.broken.get(&number))
         else {
             return selected;
         };
-        selected.warn_of_loss(format!("snapshot {number} is broken: {reason}"));
-        match self.tail(base, until).await {
-            Ok(tail) => {
-                let doubts = match until {
-                    Until::Time(time_ms) => time_doubts(base, &tail, time_ms),
-                    _ => Vec::new(),
-                };
-                self.with_tail(selected, base, tail).with_warnings(doubts)
+        selected.add(Kind::SnapshotBroken, format!("snapshot {number} is broken: {reason}"));
+        match (self.tail(base, until).await, until) {
+            (Ok(tail), Until::Time(time_ms)) => self.with_tail_until(selected, base, tail, time_ms),
+            (Ok(tail), _) => self.with_tail(selected, base, tail),
+            (Err(_), _) => {
+                selected.add(Kind::LogHole, "the log after it is left out");
+                selected
             }
-            Err(_) => selected.with_warnings(vec!["the log after it is left out".to_owned()]),
         }
     }
 
-    fn with_earlier(&self, base: &CatalogueEntry, tail: LogTail) -> Result<Selected, PointError> {
-        let selected = Selected {
-            reason: "the nearest earlier snapshot".to_owned(),
-            ..select_in(self.chain, Selector::Number(base.number))?
-        };
-        Ok(self.with_tail(selected, base, tail))
+    fn earlier(&self, base: &CatalogueEntry) -> Result<Noted<Selected>, PointError> {
+        let reason = "the nearest earlier snapshot".to_owned();
+        let selected = select_in(self.chain, Selector::Number(base.number))?;
+        Ok(selected.map(|selected| Selected { reason, ..selected }))
     }
 
-    fn with_tail(&self, mut selected: Selected, base: &CatalogueEntry, tail: LogTail) -> Selected {
+    fn with_earlier(
+        &self,
+        base: &CatalogueEntry,
+        tail: LogTail,
+    ) -> Result<Noted<Selected>, PointError> {
+        Ok(self.with_tail(self.earlier(base)?, base, tail))
+    }
+
+    fn with_tail(
+        &self,
+        mut selected: Noted<Selected>,
+        base: &CatalogueEntry,
+        tail: LogTail,
+    ) -> Noted<Selected> {
         let LogTail { after, through, .. } = tail;
         if let Some(obstacle) = &tail.obstacle {
-            let text = format!("the revision log leads only to revision {through}: {obstacle}");
             let is_older = self.chain.catalogue().latest() != Some(base);
-            match obstacle {
-                Obstacle::OtherHistory(_) => selected.notes.push(Note::doubt(&text)),
-                Obstacle::BeginsAfter(_) if is_older => selected.notes.push(Note::warning(&text)),
-                Obstacle::Lost(_) | Obstacle::Gap(_) | Obstacle::BeginsAfter(_) => {
-                    selected.warn_of_loss(text);
-                }
-            }
+            let kind = match obstacle {
+                Obstacle::OtherHistory(_) => Kind::LogForked,
+                Obstacle::BeginsAfter(_) if is_older => Kind::EarlierState,
+                Obstacle::Lost(_) | Obstacle::Gap(_) | Obstacle::BeginsAfter(_) => Kind::LogHole,
+            };
+            selected.add(
+                kind,
+                format!("the revision log leads only to revision {through}: {obstacle}"),
+            );
         }
-        if through == after {
-            let is_later = tail.continues || tail.complete_ms > base.moment_ms();
-            let note = "users and roles are those of the snapshot's time; the log has only keys";
-            selected.notes.extend(is_later.then(|| Note::remark(note)));
-            return selected;
-        }
-        if self.chain.head().has_failed_audit(&base.lineage_id, after, through) {
-            selected.warn_of_loss(format!(
+        if through > after && self.chain.head().has_failed_audit(&base.lineage_id, after, through) {
+            let text = format!(
                 "the log after revision {after} did not give etcd's HashKV, so changes may be \
-                 missing in it; prefer a snapshot"
-            ));
+                 missing in it; `--snapshot {}` does without it",
+                base.number
+            );
+            selected.add(Kind::LogUnsound, text);
         }
-        selected.reason = format!(
-            "{}, and the log up to revision {through} ({})",
-            selected.reason,
-            text::time(tail.time_ms)
-        );
-        selected.notes.push(Note::remark(format!(
-            "the log adds {}; users, roles and the counts above are those of revision {after}",
-            text::count(through - after, "revision")
-        )));
-        Selected { log: Some(tail), ..selected }
+        selected.map(|selected| selected.continued_by(base, tail))
     }
 }
 
 impl Selected {
-    /// The texts of the notes that are warnings.
-    pub fn warnings(&self) -> impl Iterator<Item = &str> {
-        self.notes.iter().filter_map(Note::as_warning)
-    }
-
-    /// Why the vault may have had more than this state.
-    #[doc(hidden)]
-    pub fn doubt(&self) -> Option<&str> {
-        self.loss.as_deref().or_else(|| self.notes.iter().find_map(Note::as_doubt))
-    }
-
     /// Whether the cluster was restored since this state.
     pub fn is_from_earlier_history(&self, chain: &Chain) -> bool {
         let [own, newest] = [chain.catalogue().get(self.number), chain.catalogue().latest()];
         own.map(|it| &it.lineage_id) != newest.map(|it| &it.lineage_id)
     }
 
-    fn warn_of_loss(&mut self, text: String) {
-        self.notes.push(Note::warning(&text));
-        self.loss.get_or_insert(text);
-    }
-
-    fn with_lost_head(mut self, lost: Option<Gap>) -> Selected {
-        if let Some(Gap { name, detail }) = lost {
-            self.warn_of_loss(format!("{name}: {detail}"));
+    fn continued_by(mut self, base: &CatalogueEntry, tail: LogTail) -> Selected {
+        let LogTail { after, through, .. } = tail;
+        if through == after {
+            let is_later = tail.continues || tail.complete_ms > base.moment_ms();
+            let note = "users and roles are those of the snapshot's time; the log has only keys";
+            self.notes.extend(is_later.then(|| note.to_owned()));
+            return self;
         }
-        self
+        let time = text::time(tail.time_ms);
+        self.reason += &format!(", and the log up to revision {through} ({time})");
+        self.notes.push(format!(
+            "the log adds {}; users, roles and the counts above are those of revision {after}",
+            text::count(through - after, "revision")
+        ));
+        Selected { log: Some(tail), ..self }
     }
-
-    fn with_warnings(mut self, warnings: Vec<String>) -> Selected {
-        self.notes.extend(warnings.into_iter().map(Note::warning));
-        self
-    }
-}
-
-/// Why the end of `tail` may not be the state at that time.
-fn time_doubts(base: &CatalogueEntry, tail: &LogTail, time_ms: i64) -> Vec<String> {
-    let mut doubts = Vec::from_iter(tail.doubt.map(|doubt| match doubt {
-        TimeDoubt::Unfollowed { since_ms, until_ms, through } => format!(
-            "no agent followed etcd from {} to {}. Revisions {} to {through} were written in \
-             between and are left out; `--revision` chooses among them",
-            text::time(since_ms),
-            text::time(until_ms),
-            tail.through + 1
-        ),
-        TimeDoubt::ClockStep { revision, from_ms, to_ms } => format!(
-            "the agent's clock went back from {} to {} before revision {revision}, so times are \
-             ambiguous; check the result, or choose by `--revision`",
-            text::time(from_ms),
-            text::time(to_ms)
-        ),
-    }));
-    let complete_ms = tail.complete_ms.max(tail.time_ms).max(base.moment_ms());
-    if !tail.continues && tail.obstacle.is_none() {
-        doubts.extend(shortfall(complete_ms, time_ms));
-    }
-    doubts
-}
-
-/// Printed times are rounded up to seconds.
-fn shortfall(known_ms: i64, time_ms: i64) -> Option<String> {
-    (time_ms - known_ms >= 1000).then(|| {
-        format!(
-            "the vault knows the state at {}, {} before the requested time; later changes are \
-         missing",
-            text::time(known_ms),
-            text::span(time_ms - known_ms)
-        )
-    })
 }

@@ -3,7 +3,7 @@
 //! This is a pure function of the catalogue's entries, the selector and the current time.
 //!
 //! Snapshots are ordered by number, never by time. A date more than [`RESTORE_FUTURE_MS`] in the
-//! future means that some clock is wrong: it gives a warning, and no time selects that snapshot.
+//! future means that some clock is wrong: it gives a caveat, and no time selects that snapshot.
 //! A snapshot can be restored at every revision from its compaction revision to its own:
 //! newer records are dropped, but leases and users are those of the snapshot, and a note says so.
 //! Lineages can use the same revisions, so the newest lineage takes precedence, and a note says if
@@ -12,10 +12,10 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::support::note::Note;
 use crate::support::origin::Origin;
 use crate::support::text;
 use holdfast_policies::clocks::RESTORE_FUTURE_MS;
+use holdfast_policies::outcome::{Caveat, Kind, Noted};
 use holdfast_vault::log::LogTail;
 
 /// How many snapshots an error lists.
@@ -63,14 +63,12 @@ pub struct Selected {
     pub trim_to: Option<i64>,
     /// The revisions that the log adds to it.
     pub log: Option<LogTail>,
-    /// Set if the vault has lost something that this state needs or would contain.
-    pub loss: Option<String>,
     /// Whether an earlier history has another revision of the number that was asked for.
     pub is_ambiguous: bool,
     /// Why it was selected.
     pub reason: String,
-    /// What the operator should know before a restore.
-    pub notes: Vec<Note>,
+    /// What a plan says of it.
+    pub notes: Vec<String>,
 }
 
 /// No snapshot can be selected.
@@ -79,17 +77,6 @@ pub enum SelectError {
     /// The vault has no snapshots.
     #[error("the vault has no snapshot yet: first run `holdfast backup` on a control-plane node")]
     Empty,
-    /// Every snapshot is from the future. No selection gives this: such a date is a warning.
-    #[error(
-        "every snapshot is dated in the future (this machine's clock says {now}; {existing}): \
-         set the clock, or select a snapshot by its number"
-    )]
-    OnlyFuture {
-        /// This machine's clock.
-        now: String,
-        /// A clause that names the newest snapshots.
-        existing: String,
-    },
     /// No snapshot has this number.
     #[error("there is no snapshot {number}; {existing}")]
     NoNumber {
@@ -184,7 +171,7 @@ pub fn select(
     catalogue: &[Candidate],
     selector: Selector,
     now_ms: i64,
-) -> Result<Selected, SelectError> {
+) -> Result<Noted<Selected>, SelectError> {
     select_from(Origin::Vault, catalogue, selector, now_ms)
 }
 
@@ -194,50 +181,54 @@ pub(super) fn select_from(
     catalogue: &[Candidate],
     selector: Selector,
     now_ms: i64,
-) -> Result<Selected, SelectError> {
+) -> Result<Noted<Selected>, SelectError> {
     let mut newest_first: Vec<&Candidate> = catalogue.iter().collect();
     newest_first.sort_by_key(|candidate| std::cmp::Reverse(candidate.number));
     let Some(head) = newest_first.first() else {
         return Err(SelectError::Empty);
     };
-    let mut selected = match selector {
+    let selected = match selector {
         Selector::Latest => latest(head, now_ms),
         Selector::Number(number) => numbered(origin, &newest_first, number, now_ms)?,
         Selector::Revision(revision) => at_revision(origin, &newest_first, revision)?,
         Selector::Time(time_ms) => at_time(&newest_first, time_ms, now_ms)?,
     };
-    let found = newest_first.iter().find(|candidate| candidate.number == selected.number);
+    let found = newest_first.iter().find(|candidate| candidate.number == selected.peek().number);
     let chosen = found.expect("the selected snapshot is one of the candidates");
-    if chosen.lineage != head.lineage {
-        selected.notes.push(Note::remark(format!(
-            "snapshot {} belongs to an older timeline: the cluster's history was replaced since then, for \
-             example by a restore",
-            chosen.number
-        )));
-    }
-    if chosen.contested {
-        selected.notes.push(Note::remark("members had different data in some records; the restore uses the version that was backed \
-             up first"));
-    }
-    match chosen.proven_level {
-        Some(level) => selected.notes.push(Note::remark(format!(
-            "verified up to level {}",
-            holdfast_policies::level::explained(level)
-        ))),
-        None => selected.notes.push(Note::remark("this snapshot was not verified by a drill yet")),
-    }
-    Ok(selected)
+    Ok(selected.map(|mut selected| {
+        selected.notes.extend(description(chosen, head));
+        selected
+    }))
 }
 
-fn latest(newest: &Candidate, now_ms: i64) -> Selected {
-    let warning = newest.is_future(now_ms).then(|| {
-        Note::warning(format!(
+fn description(chosen: &Candidate, newest: &Candidate) -> Vec<String> {
+    let mut notes = Vec::new();
+    if chosen.lineage != newest.lineage {
+        notes.push(format!(
+            "snapshot {} belongs to an older timeline: the cluster's history was replaced since \
+             then, for example by a restore",
+            chosen.number
+        ));
+    }
+    notes.push(match chosen.proven_level {
+        Some(level) => {
+            format!("verified up to level {}", holdfast_policies::level::explained(level))
+        }
+        None => "this snapshot was not verified by a drill yet".to_owned(),
+    });
+    notes
+}
+
+fn latest(newest: &Candidate, now_ms: i64) -> Noted<Selected> {
+    let reason = "the newest snapshot".to_owned();
+    let selected = Noted::new(Selected { number: newest.number, reason, ..Selected::default() });
+    selected.with(newest.is_future(now_ms).then(|| {
+        let text = format!(
             "snapshot {newest} is dated in the future: check this machine's clock, which says {}",
             text::time(now_ms)
-        ))
-    });
-    let (reason, notes) = ("the newest snapshot".to_owned(), Vec::from_iter(warning));
-    Selected { number: newest.number, reason, notes, ..Selected::default() }
+        );
+        Caveat::new(Kind::DatedInFuture, text)
+    }))
 }
 
 fn numbered(
@@ -245,31 +236,24 @@ fn numbered(
     newest_first: &[&Candidate],
     number: u64,
     now_ms: i64,
-) -> Result<Selected, SelectError> {
+) -> Result<Noted<Selected>, SelectError> {
     let found = newest_first.iter().find(|candidate| candidate.number == number);
     let Some(chosen) = found else {
         return Err(SelectError::NoNumber { number, existing: existing(origin, newest_first) });
     };
     let mut notes = Vec::new();
     if chosen.is_future(now_ms) {
-        notes.push(Note::remark(format!(
-            "it is dated in the future: {}",
-            text::time(chosen.taken_ms)
-        )));
+        notes.push(format!("it is dated in the future: {}", text::time(chosen.taken_ms)));
     }
-    Ok(Selected {
-        number,
-        reason: "selected by its number".to_owned(),
-        notes,
-        ..Selected::default()
-    })
+    let reason = "selected by its number".to_owned();
+    Ok(Noted::new(Selected { number, reason, notes, ..Selected::default() }))
 }
 
 fn at_revision(
     origin: Origin,
     newest_first: &[&Candidate],
     revision: i64,
-) -> Result<Selected, SelectError> {
+) -> Result<Noted<Selected>, SelectError> {
     let newest_lineage = newest_first.first().map(|head| head.lineage);
     // The lowest revision above the requested one: its leases and users are the closest.
     let order = |candidate: &&&Candidate| {
@@ -283,25 +267,25 @@ fn at_revision(
     };
     if chosen.revision == revision {
         let reason = format!("taken at exactly revision {revision}");
-        return Ok(Selected { number: chosen.number, reason, ..Selected::default() });
+        return Ok(Noted::new(Selected { number: chosen.number, reason, ..Selected::default() }));
     }
     let reason = format!(
         "the nearest snapshot that contains revision {revision}; it has the revisions from {} to {}",
         chosen.compact_revision.max(1),
         chosen.revision
     );
-    let notes = vec![Note::remark(format!(
+    let notes = vec![format!(
         "records above revision {revision} are dropped; leases, users and roles are those of \
          revision {}",
         chosen.revision
-    ))];
-    Ok(Selected {
+    )];
+    Ok(Noted::new(Selected {
         number: chosen.number,
         trim_to: Some(revision),
         reason,
         notes,
         ..Selected::default()
-    })
+    }))
 }
 
 /// The rounds of two agents may overlap by this much.
@@ -311,7 +295,7 @@ fn at_time(
     newest_first: &[&Candidate],
     time_ms: i64,
     now_ms: i64,
-) -> Result<Selected, SelectError> {
+) -> Result<Noted<Selected>, SelectError> {
     let fits = |one: &&&Candidate| one.taken_ms <= time_ms && !one.is_future(now_ms);
     // Printed times are rounded up to seconds. Such a time selects the snapshot it was printed for,
     // even if a later one has an earlier time because a clock was changed.
@@ -331,29 +315,31 @@ fn at_time(
         .collect();
     let mut notes = Vec::new();
     if !others.is_empty() {
-        notes.push(Note::remark(format!(
+        notes.push(format!(
             "also taken in this second: snapshot {}; select it with `--snapshot {}`",
             others.join(", "),
             others[0]
-        )));
+        ));
     }
     let is_later = |one: &&&Candidate| {
         let after_ms = time_ms.min(chosen.taken_ms.saturating_add(CLOCK_TOLERANCE_MS));
         one.number < chosen.number && one.taken_ms > after_ms && !one.is_future(now_ms)
     };
-    if let Some(earlier) = newest_first.iter().find(is_later) {
-        notes.push(Note::warning(format!(
-            "a clock was set back: snapshot {earlier} is older than snapshot {}, so \
-             times are ambiguous",
+    let set_back = newest_first.iter().find(is_later).map(|earlier| {
+        let text = format!(
+            "a clock was set back: snapshot {earlier} is older than snapshot {}, so times are \
+             ambiguous; choose by `--snapshot` or `--revision`",
             chosen.number
-        )));
-    }
+        );
+        Caveat::new(Kind::ClockWrong, text)
+    });
     let reason = format!(
         "the newest one taken at or before {} ({} earlier)",
         text::time(time_ms),
         text::span(time_ms.saturating_sub(chosen.taken_ms))
     );
-    Ok(Selected { number: chosen.number, reason, notes, ..Selected::default() })
+    let selected = Selected { number: chosen.number, reason, notes, ..Selected::default() };
+    Ok(Noted::new(selected).with(set_back))
 }
 
 fn existing(origin: Origin, newest_first: &[&Candidate]) -> String {

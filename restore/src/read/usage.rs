@@ -6,6 +6,7 @@ mod tally;
 pub use space::Space;
 pub use tally::{Row, Tally};
 
+use holdfast_policies::outcome::Noted;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -65,10 +66,12 @@ impl Usage {
     pub async fn read(
         chain: &Chain,
         points: &Points<'_>,
-        newest: &Selected,
+        newest: Noted<Selected>,
         window_ms: i64,
         mut tally: Tally,
-    ) -> Result<Usage, BrowseError> {
+    ) -> Result<Noted<Usage>, BrowseError> {
+        let mut noted = Noted::new(());
+        let newest = &noted.take(newest);
         let entry = chain.catalogue().get(newest.number).cloned().unwrap_or_default();
         let end = points.restorable.recovery_point();
         let time_ms = end.map_or(entry.moment_ms(), |end| end.time_ms);
@@ -77,7 +80,7 @@ impl Usage {
             time_ms,
             since_ms: (Origin::of(chain) == Origin::Vault)
                 .then(|| time_ms.saturating_sub(window_ms)),
-            notes: newest.warnings().map(str::to_owned).collect(),
+            notes: noted.caveats().iter().map(|caveat| caveat.text().to_owned()).collect(),
             ..Usage::default()
         };
         let untimed = usage.count_logged(chain, &points.restorable, &entry, &mut tally).await?;
@@ -95,7 +98,7 @@ impl Usage {
         (usage.resources, usage.namespaces) = (tally.resources(), tally.namespaces());
         usage.keys = usage.resources.iter().map(|row| row.keys).sum();
         usage.busiest_keys = tally.into_busiest();
-        Ok(usage)
+        Ok(noted.map(|()| usage))
     }
 
     /// Keeps so many rows of each table.

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use holdfast_api::client::Client;
 use holdfast_api::etcdserverpb::Member;
-use holdfast_vault::snapshot::ReadOptions;
 use serde::Serialize;
 
 use self::steps::{START, Steps, write_files};
@@ -114,13 +113,11 @@ impl Run<'_> {
         let now_ms = survey.request.now_ms;
         match way {
             Way::Restore => {
-                let restored = crate::member::restore::restore(
-                    &survey.state,
-                    restore,
-                    ReadOptions::default(),
-                    now_ms,
-                );
-                restored.await.map_err(failed)?;
+                let legacy =
+                    holdfast_policies::outcome::Outcome::new(true).permit().map_err(failed)?;
+                let restored =
+                    crate::member::restore::restore(&survey.state, restore, now_ms, &legacy);
+                restored.await.map_err(failed)?.legacy();
                 self.steps.done("restored");
             }
             Way::Survivor => {

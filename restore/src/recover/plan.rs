@@ -30,7 +30,7 @@ use crate::recover::look::survey::Survey;
 use crate::recover::machine::probe::connection;
 use crate::recover::machine::services::{Services, processes};
 use crate::recover::{RecoverError, failed};
-use crate::support::note::{Note, WARNING};
+use crate::support::note::WARNING;
 use crate::support::text;
 
 /// What will be done, for people and programs.
@@ -300,7 +300,7 @@ impl Survey {
         };
         let (vault, selected, size) = (vault.store().address(), &self.selected, self.state.size());
         let snapshot = PlannedSnapshot { vault, selected, facts: &facts, high_water, size };
-        RestorePlan::make(&snapshot, &request, &host).map_err(failed)
+        RestorePlan::make(&snapshot, &request, &host).map(|it| it.legacy()).map_err(failed)
     }
 
     fn steps(
@@ -334,9 +334,9 @@ impl Survey {
     fn warnings(&self, way: Way, restore: &RestorePlan) -> Vec<String> {
         let node = &self.node.prepared;
         let mut all = [&node.warnings[..], &self.checks.warnings()].concat();
-        let notes = restore.notes.iter().filter(|_| way != Way::Keep && way != Way::Join);
-        let quota = restore.quota.note(restore.database_bytes).filter(|_| way != Way::Keep);
-        all.extend(notes.chain(&quota).filter_map(Note::as_warning).map(str::to_owned));
+        // legacy: unless Keep or Join, the warnings of `selected` were added here.
+        let quota = restore.quota.caveat(restore.database_bytes).filter(|_| way != Way::Keep);
+        all.extend(quota.map(|it| it.text().to_owned()));
         let (layout, was) =
             (node.layout(), self.kubeadm.as_ref().and_then(|it| minor(it.version())));
         if let Some((now, was)) = layout.api_server().and_then(|it| minor(&it.image)).zip(was)

@@ -43,14 +43,14 @@ impl Cover {
     #[holdfast_vault::boxed(?Send)]
     pub async fn find(chain: &Chain, plan: &Plan) -> Result<Cover, RevertError> {
         let points = Points::find(chain).await?;
-        let mut selected = points.newest().await?;
+        let mut selected = points.newest().await?.legacy();
         let entry = |number| chain.catalogue().get(number).cloned().unwrap_or_default();
         let newest = entry(selected.number);
         // The log may have gone on since the plan.
         if selected.revision(newest.revision) > plan.etcd_revision
             && let Ok(then) = points.at_revision(plan.etcd_revision, Some(&newest.lineage_id)).await
         {
-            selected = then;
+            selected = then.legacy();
         }
         let revision = selected.revision(entry(selected.number).revision);
         let held = KeyTable::read(chain, &selected, &plan.range).await?;

@@ -24,14 +24,13 @@ pub enum NoteKind {
 pub struct Note {
     kind: NoteKind,
     line: String,
-    is_doubt: bool,
 }
 
 impl Note {
     /// A note of any kind.
     pub fn new(kind: NoteKind, text: impl fmt::Display) -> Note {
         let label = if kind == NoteKind::Warning { WARNING } else { "" };
-        Note { kind, line: format!("{label}{text}"), is_doubt: false }
+        Note { kind, line: format!("{label}{text}") }
     }
 
     /// See [`NoteKind::Remark`].
@@ -42,15 +41,6 @@ impl Note {
     /// See [`NoteKind::Warning`].
     pub fn warning(text: impl fmt::Display) -> Note {
         Note::new(NoteKind::Warning, text)
-    }
-
-    /// A warning that a state may not be the vault's newest, or not whole.
-    pub(crate) fn doubt(text: impl fmt::Display) -> Note {
-        Note { is_doubt: true, ..Note::warning(text) }
-    }
-
-    pub(crate) fn as_doubt(&self) -> Option<&str> {
-        self.as_warning().filter(|_| self.is_doubt)
     }
 
     /// What the note means.

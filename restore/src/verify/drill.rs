@@ -35,6 +35,7 @@ mod report;
 mod served;
 mod unrecorded;
 
+use holdfast_policies::outcome::Noted;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -74,7 +75,7 @@ const NAME: &str = "drill";
 #[derive(Debug, Clone)]
 pub struct DrillRequest {
     /// What to restore.
-    pub selected: Selected,
+    pub selected: Noted<Selected>,
     /// The etcd to start.
     pub server: ServerProgram,
     /// The parent directory of the sandbox, which holds the whole database unencrypted.
@@ -100,7 +101,7 @@ impl DrillRequest {
     /// report recorded.
     pub fn new(snapshot: u64, server: impl Into<ServerProgram>, parent: &Path) -> DrillRequest {
         DrillRequest {
-            selected: Selected { number: snapshot, ..Selected::default() },
+            selected: Noted::new(Selected { number: snapshot, ..Selected::default() }),
             server: server.into(),
             parent: parent.to_owned(),
             sample: 500,
@@ -172,8 +173,8 @@ pub enum DrillError {
 /// See [`DrillError`]. A snapshot that fails is not an error: see [`DrillReport::failure`].
 #[holdfast_vault::boxed]
 pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillReport, DrillError> {
-    if vault.chain().catalogue().get(request.selected.number).is_none() {
-        return Err(DrillError::NoSnapshot(request.selected.number));
+    if vault.chain().catalogue().get(request.selected.peek().number).is_none() {
+        return Err(DrillError::NoSnapshot(request.selected.peek().number));
     }
     let version = version_of(&request.server).await?;
     version.version.check_target()?;
@@ -194,7 +195,7 @@ pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillRep
     };
     run.report.file = vault.store().is_temporary().then(|| vault.store().address().to_owned());
     if let Err(failure) = run.test_levels(vault).await? {
-        tracing::error!(snapshot = request.selected.number, %failure, "the drill failed");
+        tracing::error!(snapshot = request.selected.peek().number, %failure, "the drill failed");
         run.report.failure = Some(failure);
     }
     let mut report = run.report;
@@ -239,7 +240,7 @@ async fn data_age(vault: &Vault, request: &DrillRequest, now_ms: i64) -> Option<
     let limit_ms = age::limit_ms(vault).await.filter(|limit_ms| {
         !request.is_of_older_state || now_ms.saturating_sub(newest_ms) > *limit_ms
     });
-    DataAge::of_state(vault, &request.selected, limit_ms, now_ms)
+    DataAge::of_state(vault, request.selected.peek(), limit_ms, now_ms)
 }
 
 struct DrillRun<'a> {
@@ -354,7 +355,7 @@ fn empty_report(
     let host = rustix::system::uname();
     DrillReport {
         id: id.to_string(),
-        snapshot: request.selected.number,
+        snapshot: request.selected.peek().number,
         file: None,
         revision: 0,
         started_ms,

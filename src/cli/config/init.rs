@@ -2,6 +2,7 @@
 
 use crate::cli::access::DEFAULT_CONFIG;
 use crate::cli::creation::write_new;
+use crate::cli::legacy::ExitCode;
 use crate::cli::target::{TargetArguments, user_state_directory};
 use anyhow::ensure;
 use clap::Args;
@@ -10,7 +11,6 @@ use holdfast_agent::config::sandbox;
 use holdfast_restore::plan::shell_line;
 use holdfast_vault::store::Address;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 /// Arguments of `holdfast config init`.
 #[derive(Args)]

@@ -1,8 +1,9 @@
 //! `holdfast files diff`: what has changed in a node's files.
 
 use crate::cli::access::VaultArguments;
+use crate::cli::contract::Output;
+use crate::cli::legacy::ExitCode;
 use crate::cli::point::parse_past_time;
-use crate::cli::store::Output;
 use anyhow::{Context, ensure};
 use clap::Args;
 use holdfast_agent::config::machine;
@@ -15,7 +16,6 @@ use holdfast_restore::recover::stored_node;
 use holdfast_restore::text;
 use holdfast_vault::proto::NodeFiles;
 use serde_json::json;
-use std::process::ExitCode;
 
 /// Arguments of `holdfast files diff`.
 #[derive(Args)]
@@ -43,7 +43,11 @@ pub(super) async fn run(arguments: &DiffArguments) -> anyhow::Result<ExitCode> {
         is_root || arguments.node.is_some(),
         "only root can read this machine's files; --node compares stored versions"
     );
-    let vault = arguments.vault.resolve()?.open().await?;
+    let vault = arguments
+        .vault
+        .resolve(crate::cli::legacy::outcome())?
+        .open(crate::cli::legacy::outcome())
+        .await?;
     let all = StoredNodes::usable(vault.chain()).await?.current;
     ensure!(
         !all.is_empty(),

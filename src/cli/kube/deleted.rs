@@ -1,9 +1,11 @@
 //! `holdfast kube deleted`: lists deletions, oldest first, each with the command that undoes it.
 
-use super::super::browse::{output, written};
+use super::super::contract::Output;
 use super::super::deleted::{print_end, unseen_word, when};
-use super::super::store::Output;
 use super::{SourceArguments, parse_since};
+use crate::cli::legacy::ExitCode;
+use crate::cli::legacy::written;
+use crate::cli::output::data as output;
 use clap::Args;
 use holdfast_kube::deletions::{Deletion, Mark, Timeline, Trace, group};
 use holdfast_kube::print::{plain, title, type_name};
@@ -13,7 +15,6 @@ use holdfast_restore::point::Points;
 use holdfast_restore::text;
 use serde_json::{Value, json};
 use std::io::Write;
-use std::process::ExitCode;
 
 /// Arguments of `holdfast kube deleted`.
 #[derive(Args)]
@@ -52,7 +53,7 @@ pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode
         Listing::new(&past, &timeline, &deletions, filter);
     written(List { arguments, past: &past, timeline: &timeline, runs }.print(&shown))?;
     if shown.is_empty() {
-        source.check_is_kubernetes(&points.newest().await?).await?;
+        source.check_is_kubernetes(&points.newest().await?.legacy()).await?;
         errln!("No deletions found.");
     }
     if routine > 0 {
@@ -116,7 +117,7 @@ impl List<'_> {
             }
         }
         if self.arguments.output == Output::Json {
-            crate::cli::json::set(entries.into());
+            crate::cli::legacy::set(entries.into());
         }
         out.flush()
     }

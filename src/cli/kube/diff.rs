@@ -1,8 +1,10 @@
 //! `holdfast kube diff`: how objects differ between two moments. Exit codes are those of diff(1).
 
-use super::super::browse::{output, written};
 use super::super::point::PointArguments;
 use super::{Problems, ScopeArguments, SourceArguments, check_types};
+use crate::cli::legacy::ExitCode;
+use crate::cli::legacy::written;
+use crate::cli::output::data as output;
 use anyhow::ensure;
 use clap::Args;
 use holdfast_kube::deletions::is_short_lived;
@@ -13,7 +15,6 @@ use holdfast_kube::state::Entry;
 use holdfast_kube::{Object, State};
 use std::collections::BTreeSet;
 use std::io::Write;
-use std::process::ExitCode;
 
 /// Arguments of `holdfast kube diff`.
 #[derive(Args)]
@@ -47,7 +48,10 @@ pub(super) async fn run(arguments: &DiffArguments) -> anyhow::Result<ExitCode> {
         arguments.scope.selection(&arguments.objects, has_names.then_some("default"))?;
     let source = arguments.source.open().await?;
     let chain = source.vault.chain();
-    let points = [arguments.first.select(chain).await?, arguments.second.select(chain).await?];
+    let points = [
+        crate::cli::legacy::outcome().take(arguments.first.select(chain).await?),
+        crate::cli::legacy::outcome().take(arguments.second.select(chain).await?),
+    ];
     let states =
         [source.state(&points[0], &selection).await?, source.state(&points[1], &selection).await?];
     if let Some(at) = [&arguments.first, &arguments.second].iter().position(|it| it.is_default()) {

@@ -1,8 +1,10 @@
 //! `holdfast kube get`: prints objects of one moment.
 
-use super::super::browse::{output, written};
 use super::super::point::PointArguments;
 use super::{Problems, ScopeArguments, SourceArguments, check_types};
+use crate::cli::legacy::ExitCode;
+use crate::cli::legacy::written;
+use crate::cli::output::data as output;
 use anyhow::ensure;
 use clap::Args;
 use holdfast_kube::print::jsonpath::Path;
@@ -10,7 +12,6 @@ use holdfast_kube::print::{Format, Options, Printer, title};
 use holdfast_kube::selector::Selector;
 use holdfast_kube::undelete::portable;
 use std::collections::BTreeSet;
-use std::process::ExitCode;
 
 /// Arguments of `holdfast kube get`.
 #[derive(Args)]
@@ -51,7 +52,8 @@ pub(super) async fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
     let mut selection = arguments.scope.selection(&arguments.objects, Some("default"))?;
     selection.fields = arguments.field_selector.clone().unwrap_or_default();
     let source = arguments.source.open().await?;
-    let selected = arguments.which.select(source.vault.chain()).await?;
+    let selected =
+        crate::cli::legacy::outcome().take(arguments.which.select(source.vault.chain()).await?);
     let state = source.state(&selected, &selection).await?;
     if arguments.which.is_default() {
         source.warn_if_old(state.time_ms);
@@ -95,7 +97,7 @@ pub(super) async fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
     }
     if count > 0 || !is_single {
         written(printer.finish())?;
-        crate::cli::json::mark_streamed();
+        crate::cli::legacy::mark_streamed();
     }
     problems.finish()?;
     let missing = targets.iter().filter_map(|it| it.place()).filter(|it| state.get(it).is_none());

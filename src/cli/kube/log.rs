@@ -1,8 +1,9 @@
 //! `holdfast kube log`: lists the changes of an object, newest first.
 
-use super::super::browse::written;
-use super::super::store::Output;
+use super::super::contract::Output;
 use super::{Problems, SourceArguments, parse_since};
+use crate::cli::legacy::ExitCode;
+use crate::cli::legacy::written;
 use anyhow::{Context, bail};
 use clap::Args;
 use holdfast_kube::Object;
@@ -16,7 +17,6 @@ use holdfast_restore::text;
 use serde_json::json;
 use std::io::{Write, stdout};
 use std::num::NonZeroUsize;
-use std::process::ExitCode;
 
 /// Arguments of `holdfast kube log`.
 #[derive(Args)]
@@ -105,7 +105,7 @@ pub(super) async fn run(arguments: &LogArguments) -> anyhow::Result<ExitCode> {
         }
         if arguments.output == Output::Json {
             written(writeln!(stdout(), "{}]", if count > 0 { "\n" } else { "[" }))?;
-            crate::cli::json::mark_streamed();
+            crate::cli::legacy::mark_streamed();
         }
         super::super::log::print_gaps(&history);
         problems.finish()?;

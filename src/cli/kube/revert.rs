@@ -1,11 +1,12 @@
 //! `holdfast kube revert`: undoes an edit of one object in the running cluster.
 
-use super::super::point::{PointArguments, print_warnings};
-use super::super::recover::confirm;
-use super::super::store::Output;
+use super::super::contract::Output;
+use super::super::point::PointArguments;
 use super::cluster::ClusterArguments;
 use super::undelete::commands_for_needs;
 use super::{Source, SourceArguments};
+use crate::cli::legacy::ExitCode;
+use crate::cli::legacy::confirm;
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use holdfast_kube::layout::Place;
@@ -20,7 +21,6 @@ use holdfast_restore::point;
 use holdfast_restore::select::{Selected, Selector};
 use holdfast_restore::text;
 use serde_json::{Value, json};
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -102,8 +102,8 @@ impl Subject<'_> {
 
     async fn newest(&self) -> anyhow::Result<(State, Option<Object>)> {
         let _progress = self.source.progress();
-        let selected = point::select(self.source.vault.chain(), None).await?;
-        print_warnings(&selected);
+        let selected = crate::cli::legacy::outcome()
+            .take(point::select(self.source.vault.chain(), None).await?);
         self.at(&selected).await
     }
 
@@ -121,8 +121,8 @@ impl Subject<'_> {
             Some(selected) => selected,
             // The vault may have that version, but no longer the whole state of its revision.
             None => match point::select(vault.chain(), Some(Selector::Revision(revision))).await {
-                Ok(selected) => selected,
-                Err(_) => point::select(vault.chain(), None).await?,
+                Ok(selected) => selected.legacy(),
+                Err(_) => point::select(vault.chain(), None).await?.legacy(),
             },
         };
         Ok(Some(edits::with_needs(vault.chain(), &selected, reader, old).await?))
@@ -164,7 +164,11 @@ pub(super) async fn run(arguments: &RevertArguments) -> anyhow::Result<ExitCode>
 
     let (is_chosen, chain) = (!arguments.which.is_default(), subject.source.vault.chain());
     arguments.which.refuse_future(chain).await?;
-    let chosen = if is_chosen { Some(arguments.which.select(chain).await?) } else { None };
+    let chosen = if is_chosen {
+        Some(crate::cli::legacy::outcome().take(arguments.which.select(chain).await?))
+    } else {
+        None
+    };
     let (state, stored) = match &chosen {
         Some(selected) => subject.at(selected).await?,
         None => subject.newest().await?,
@@ -220,7 +224,7 @@ pub(super) async fn run(arguments: &RevertArguments) -> anyhow::Result<ExitCode>
     let mut result = carry_out(arguments, &name, proposal).await?;
     result["server"] = client.config().server().into();
     if arguments.output == Output::Json {
-        crate::cli::json::set(result.clone());
+        crate::cli::legacy::set(result.clone());
     }
     Ok(if result["ok"] == true { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -3,6 +3,7 @@
 use super::super::point::PointArguments;
 use super::super::random_token;
 use super::SourceArguments;
+use crate::cli::legacy::ExitCode;
 use anyhow::Context;
 use clap::Args;
 use holdfast_kube::State;
@@ -14,7 +15,6 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
-use std::process::ExitCode;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Arguments of `holdfast kube serve`.
@@ -57,7 +57,8 @@ impl Drop for Temporary {
 
 async fn read(arguments: &ServeArguments) -> anyhow::Result<State> {
     let source = arguments.source.open().await?;
-    let selected = arguments.which.select(source.vault.chain()).await?;
+    let selected =
+        crate::cli::legacy::outcome().take(arguments.which.select(source.vault.chain()).await?);
     let state = source.state(&selected, &Selection::default()).await?;
     if arguments.which.is_default() {
         source.warn_if_old(state.time_ms);

@@ -1,12 +1,13 @@
 //! `holdfast kube undelete`: creates deleted objects again in the running cluster.
 
+use super::super::contract::Output;
 use super::super::now_ms;
 use super::super::point::PointArguments;
 use super::super::progress::Progress;
-use super::super::recover::confirm;
-use super::super::store::Output;
 use super::cluster::ClusterArguments;
 use super::{ScopeArguments, SourceArguments, parse_since};
+use crate::cli::legacy::ExitCode;
+use crate::cli::legacy::confirm;
 use anyhow::ensure;
 use clap::{Args, ValueEnum};
 use holdfast_kube::client::Client;
@@ -23,7 +24,6 @@ use holdfast_restore::text;
 use holdfast_vault::chain::Chain;
 use serde_json::json;
 use std::cell::{Cell, RefCell};
-use std::process::ExitCode;
 use std::time::Duration;
 
 /// The most commands that are printed for one purpose.
@@ -126,11 +126,14 @@ impl UndeleteArguments {
                 When::Between(Period { since_ms, until_ms })
             }
             (None, Some(revision)) if self.which.is_default() => When::Deletion(revision),
-            (None, Some(revision)) => {
-                When::DeletionIn(revision, self.which.select(chain).await?.into())
-            }
+            (None, Some(revision)) => When::DeletionIn(
+                revision,
+                crate::cli::legacy::outcome().take(self.which.select(chain).await?).into(),
+            ),
             (None, None) if self.which.is_default() => When::Last,
-            (None, None) => When::Moment(self.which.select(chain).await?.into()),
+            (None, None) => When::Moment(
+                crate::cli::legacy::outcome().take(self.which.select(chain).await?).into(),
+            ),
         })
     }
 
@@ -265,7 +268,7 @@ async fn undelete(
         if let Some(report) = report {
             result["result"] = report.to_json();
         }
-        crate::cli::json::set(result.clone());
+        crate::cli::legacy::set(result.clone());
     }
     Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -6,8 +6,8 @@ use clap::Args;
 use holdfast_core::bootstrap::read_cluster_buckets;
 use holdfast_core::buckets::MEMBERS;
 use holdfast_core::membership::Member as Stored;
+use holdfast_policies::outcome::{Caveat, Kind, Noted};
 use holdfast_restore::node::{EtcdManifest, Node};
-use holdfast_restore::note::Note;
 use holdfast_restore::start::{Certificate, TlsFiles};
 use holdfast_vault::proto::Member as Recorded;
 use std::io::ErrorKind;
@@ -93,8 +93,6 @@ pub(crate) struct Member {
     pub(super) manifest: Option<EtcdManifest>,
     /// The values that came from the manifest, written as flags.
     pub(super) from_manifest: Vec<String>,
-    /// Why etcd may not start on the restored data.
-    pub(super) warnings: Vec<Note>,
 }
 
 impl TlsArguments {
@@ -113,7 +111,9 @@ impl TlsArguments {
 impl MemberArguments {
     /// The data directory, which must be known before the vault is opened.
     pub(crate) fn data_dir(&self, node: &Node) -> anyhow::Result<PathBuf> {
-        self.data_dir.clone().map_or_else(|| Ok(self.member(node, &[])?.data_dir), Ok)
+        self.data_dir
+            .clone()
+            .map_or_else(|| Ok(self.member(node, &[])?.peek().data_dir.clone()), Ok)
     }
 
     /// The recorded member that is meant: the one with this name or peer URL, or else the only one.
@@ -130,7 +130,11 @@ impl MemberArguments {
     ///
     /// # Errors
     /// A required value is not given, and neither of them has it.
-    pub(crate) fn member(&self, node: &Node, recorded: &[Recorded]) -> anyhow::Result<Member> {
+    pub(crate) fn member(
+        &self,
+        node: &Node,
+        recorded: &[Recorded],
+    ) -> anyhow::Result<Noted<Member>> {
         let named = self.manifest.as_deref().map(EtcdManifest::read).transpose()?;
         let found = named.or_else(|| node.manifest.clone());
         // A restore into another directory does not replace this machine's member.
@@ -188,8 +192,8 @@ impl MemberArguments {
             urls => urls.to_vec(),
         };
         let peer_urls: Vec<String> = peer_urls.split(',').map(str::to_owned).collect();
-        Ok(Member {
-            warnings: warnings(found.as_ref().filter(|_| manifest.is_none()), &peer_urls),
+        let caveats = caveats(found.as_ref().filter(|_| manifest.is_none()), &peer_urls);
+        let member = Member {
             data_dir: data_dir.unwrap_or_default(),
             wal_dir,
             name,
@@ -198,7 +202,8 @@ impl MemberArguments {
             tls: self.tls.files(known_tls(source, node)),
             manifest,
             from_manifest,
-        })
+        };
+        Ok(Noted::new(member).with(caveats))
     }
 }
 
@@ -228,9 +233,10 @@ fn known_tls(manifest: Option<&EtcdManifest>, node: &Node) -> TlsFiles {
 }
 
 /// Why etcd may not start. `unused`: this machine's manifest, if it is for another directory.
-fn warnings(unused: Option<&EtcdManifest>, peer_urls: &[String]) -> Vec<Note> {
+fn caveats(unused: Option<&EtcdManifest>, peer_urls: &[String]) -> Vec<Caveat> {
     let foreign = peer_urls.iter().filter_map(|url| foreign_address(url));
-    unused.and_then(other_directory).into_iter().chain(foreign).map(Note::warning).collect()
+    let texts = unused.and_then(other_directory).into_iter().chain(foreign);
+    texts.map(|text| Caveat::new(Kind::MemberSettings, text)).collect()
 }
 
 fn other_directory(manifest: &EtcdManifest) -> Option<String> {
@@ -242,7 +248,7 @@ fn other_directory(manifest: &EtcdManifest) -> Option<String> {
     ))
 }
 
-/// A warning if a URL has an IP address that no interface of this machine has.
+/// Says if a URL has an IP address that no interface of this machine has.
 fn foreign_address(url: &str) -> Option<String> {
     let address: SocketAddr = url.split_once("://")?.1.trim_end_matches('/').parse().ok()?;
     let error = UdpSocket::bind((address.ip(), 0)).err()?;
@@ -300,14 +306,14 @@ mod tests {
     #[test]
     fn member_comes_from_the_kubeadm_manifest() {
         let (_root, node) = node(MANIFEST);
-        let member = MemberArguments::default().member(&node, &[]).unwrap();
+        let member = MemberArguments::default().member(&node, &[]).unwrap().peek().clone();
         assert_eq!((&*member.name, &*member.data_dir), ("cp1", Path::new("/var/lib/etcd")));
         assert_eq!(member.wal_dir.as_deref(), Some(Path::new("/fast/wal")));
         assert_eq!(member.peer_urls, ["https://10.0.0.1:2380"]);
         assert_eq!(member.client_urls, ["https://10.0.0.1:2379"]);
         assert_eq!(member.from_manifest.len(), 4);
         let renamed = MemberArguments { name: Some("new".to_owned()), ..Default::default() };
-        let member = renamed.member(&node, &[]).unwrap();
+        let member = renamed.member(&node, &[]).unwrap().peek().clone();
         assert_eq!((&*member.name, member.from_manifest.len()), ("new", 3));
     }
 
@@ -325,7 +331,7 @@ mod tests {
             peer_urls: vec!["http://127.0.0.1:1".to_owned()],
             ..Default::default()
         };
-        let member = whole.member(&node, &[]).unwrap();
+        let member = whole.member(&node, &[]).unwrap().peek().clone();
         assert_eq!((member.wal_dir, member.manifest, member.from_manifest.len()), (None, None, 0));
     }
 
@@ -339,7 +345,7 @@ mod tests {
         let chosen = |name: Option<&str>, recorded: &[Recorded]| {
             let (data_dir, name) = (Some("data".into()), name.map(str::to_owned));
             let arguments = MemberArguments { data_dir, name, ..Default::default() };
-            let member = arguments.member(&Node::default(), recorded).ok()?;
+            let member = arguments.member(&Node::default(), recorded).ok()?.peek().clone();
             Some(format!("{}={}", member.name, member.peer_urls.concat()))
         };
         assert_eq!(chosen(None, &[old("a")]).unwrap(), "a=http://a:2380");

@@ -1,9 +1,11 @@
 //! What `revert` prints: the plan, the result, and both as JSON.
 
-use super::super::browse::{key_json, output, printable, written};
+use super::super::browse::{key_json, printable};
+use super::super::contract::Output;
 use super::super::describe;
-use super::super::store::Output;
 use super::Run;
+use crate::cli::legacy::written;
+use crate::cli::output::data as output;
 use anyhow::bail;
 use holdfast_restore::browse::patch;
 use holdfast_restore::revert::{Action, Plan, Step, Written};

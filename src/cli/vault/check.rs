@@ -1,16 +1,18 @@
 //! `holdfast vault check`: verifies the stored data, up to level L3.
 
 use crate::cli::access::{VaultArguments, VaultPlace};
+use crate::cli::contract::Output;
 use crate::cli::drill::default_directory;
 use crate::cli::intervals;
+use crate::cli::legacy::ExitCode;
 use crate::cli::progress::Progress;
-use crate::cli::store::Output;
 use anyhow::Context;
 use clap::Args;
 use holdfast_agent::daemon::socket::notify_of_findings;
 use holdfast_agent::vaults::damage::{self, DamagedObject};
 use holdfast_agent::vaults::findings;
 use holdfast_policies::health::{Check, Observation, Subject};
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::check::{check_snapshot, faults_line};
 use holdfast_restore::text;
 use holdfast_vault::check::{CheckOptions, CheckReport, Level};
@@ -21,7 +23,6 @@ use holdfast_vault::vault::Vault;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 /// Arguments of `holdfast vault check`.
 #[derive(Args)]
@@ -44,10 +45,13 @@ pub(crate) struct CheckArguments {
     output: Output,
 }
 
-pub(crate) async fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode> {
-    let place = arguments.vault.resolve()?;
+pub(crate) async fn check(
+    arguments: &CheckArguments,
+    outcome: &Outcome,
+) -> anyhow::Result<ExitCode> {
+    let place = arguments.vault.resolve(crate::cli::legacy::outcome())?;
     let state = place.config.as_ref().map(|config| config.state_directory.clone());
-    let mut vault = place.open().await?;
+    let mut vault = place.open(crate::cli::legacy::outcome()).await?;
     let level = match arguments.level {
         0 => Level::L0,
         1 => Level::L1,
@@ -80,7 +84,7 @@ pub(crate) async fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode
         Vec::from_iter(report.log.iter().flat_map(|log| damage::of_log(vault.chain(), log)));
     of_log.retain(|one| damaged.iter().all(|known| known.id != one.id));
     damaged.extend(of_log);
-    let is_hiding = VaultPlace::warn_of_hidden(&vault, LogSearch::Whole).await;
+    let is_hiding = !VaultPlace::hidden(&vault, LogSearch::Whole).await.caveats().is_empty(); // legacy: it printed them
     let is_recorded = !place.is_past() && !place.is_replica(&vault).await?;
     let (mut known, mut found) = Default::default();
     if is_recorded && level > Level::L0 {
@@ -109,7 +113,7 @@ pub(crate) async fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode
         }
     }
     if arguments.output == Output::Json {
-        crate::cli::json::set(as_json(&report, arguments.level, &broken));
+        crate::cli::legacy::set(as_json(&report, arguments.level, &broken));
     }
     Ok(if sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

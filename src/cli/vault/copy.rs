@@ -1,6 +1,7 @@
 //! `holdfast vault copy`: copies a cluster's part of a vault to another store.
 
 use crate::cli::access::{VaultArguments, given};
+use crate::cli::legacy::ExitCode;
 use crate::cli::progress::Progress;
 use clap::Args;
 use holdfast_agent::vaults::VaultPlace;
@@ -11,7 +12,6 @@ use holdfast_vault::copy::CopyMode;
 use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::nodes;
 use std::ffi::OsString;
-use std::process::ExitCode;
 
 /// Arguments of `holdfast vault copy`.
 #[derive(Args)]
@@ -29,13 +29,14 @@ pub(crate) struct CopyArguments {
 }
 
 pub(super) async fn copy(arguments: &CopyArguments) -> anyhow::Result<ExitCode> {
-    let (source, address) = (arguments.vault.resolve()?, given(&arguments.to)?);
+    let (source, address) =
+        (arguments.vault.resolve(crate::cli::legacy::outcome())?, given(&arguments.to)?);
     anyhow::ensure!(address != source.place.address, "--to is the vault itself: {address}");
     let store_number =
         source.configured.as_ref().and_then(|vault| vault.store_number(&address)).unwrap_or(1);
     let place = VaultPlace { address, store_number, ..source.place.clone() };
-    let mut vault = source.open().await?;
-    crate::cli::access::VaultPlace::warn_of_hidden(&vault, LogSearch::Missing).await;
+    let mut vault = source.open(crate::cli::legacy::outcome()).await?;
+    crate::cli::access::VaultPlace::hidden(&vault, LogSearch::Missing).await.legacy();
     let target = place.store(!arguments.heal)?;
     let progress = Progress::reading("Copying", vault.store(), 0);
     // Either store may be the one that a check has found damaged.

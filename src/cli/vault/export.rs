@@ -1,22 +1,25 @@
 //! `holdfast vault export`: writes a snapshot as an unencrypted file or stream.
 
+use crate::cli::consent::{self, Consent};
+use crate::cli::document::Document;
 use crate::cli::input::{Backup, InputArguments};
-use crate::cli::newer::{Chosen, print_last_lines};
-use crate::cli::now_ms;
+use crate::cli::newer;
 use crate::cli::point::PointArguments;
 use crate::cli::progress::Progress;
+use crate::cli::{now_ms, output};
 use anyhow::{Context, bail};
 use clap::Args;
+use holdfast_policies::outcome::{Failure, Outcome, Permit};
 use holdfast_restore::export::{Destination, ExportError, Exported};
 use holdfast_restore::fetch::{self, FetchError};
 use holdfast_restore::plan::{BumpChoice, BumpDecision};
 use holdfast_restore::point;
 use holdfast_restore::state::StateReader;
+use serde_json::json;
 use std::fs::File;
 use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 /// Arguments of `holdfast vault export`.
 #[derive(Args)]
@@ -35,25 +38,25 @@ pub(crate) struct ExportArguments {
     backup: InputArguments,
 }
 
-pub(super) async fn export(arguments: &ExportArguments) -> anyhow::Result<ExitCode> {
+pub(super) async fn export(
+    arguments: &ExportArguments,
+    outcome: &Outcome,
+) -> anyhow::Result<Document> {
     // Checked first, because opening the vault can take a while.
-    let stream = match Destination::inspect(&arguments.to)? {
-        Destination::File(_) => None,
+    let destination = Destination::inspect(&arguments.to)?;
+    match destination {
         Destination::Output if io::stdout().is_terminal() => {
             bail!(
                 "a snapshot is binary data and is not printed to a terminal: use `--to - > \
                   snapshot.db`"
             )
         }
-        Destination::Output => Some(File::from(io::stdout().as_fd().try_clone_to_owned()?)),
-        Destination::Stream(path) => {
-            let opened = File::options().write(true).open(&path);
-            Some(opened.with_context(|| format!("cannot write to {}", path.display()))?)
-        }
-    };
-    let Backup { mut vault, place, .. } = arguments.backup.open_to_restore().await?;
-    let Chosen { selected, objections } =
-        Chosen::select((&vault, place.as_ref()), &arguments.which).await?;
+        Destination::Output => _ = output::takes_stdout("-".as_ref())?,
+        Destination::File(_) | Destination::Stream(_) => {}
+    }
+    let Backup { mut vault, place, .. } =
+        arguments.backup.open_for(&arguments.which, outcome).await?;
+    let selected = outcome.take(newer::select((&vault, place.as_ref()), &arguments.which).await?);
     let state = StateReader::open(&mut vault, &selected).await?;
     let mark = match arguments.bump {
         BumpChoice::Auto => point::high_water(vault.chain(), &selected).await,
@@ -69,36 +72,43 @@ pub(super) async fn export(arguments: &ExportArguments) -> anyhow::Result<ExitCo
         .to
         .map(|to| format!("\nrevision raised to {to} ({})", bump.reason))
         .unwrap_or_default();
-    let selection = format!("snapshot {}: {}{raised}", selected.number, selected.reason);
-    let progress_line =
-        || Progress::reading("Exporting", vault.store(), state.reader.fetch_bytes());
-    let Some(stream) = stream else {
-        outln!("{selection}");
-
-        let progress = progress_line();
-        let exported = fetch::export(&state, &arguments.to, bump.to).await?;
-        drop(progress);
-        outln!("{exported}");
-        print_last_lines(&objections, state.revision());
-        return Ok(ExitCode::SUCCESS);
-    };
-    errln!("{selection}");
-    let folder = std::env::temp_dir();
-    let progress = progress_line();
-    let exported = fetch::export_into(&state, &folder, stream, bump.to).await;
+    if matches!(destination, Destination::Stream(_)) {
+        output::reserve_stdout();
+    }
+    outln!("snapshot {}: {}{raised}", selected.number, selected.reason);
+    let permit = consent::permit(outcome, Consent::Implied)?;
+    let progress = Progress::reading("Exporting", vault.store(), state.reader.fetch_bytes());
+    let exported = write(&state, destination, bump.to, &permit).await?;
     drop(progress);
-    match exported {
-        Ok(exported) => {
-            errln!("{}", Exported { path: arguments.to.clone(), ..exported });
-            print_last_lines(&objections, state.revision());
-            Ok(ExitCode::SUCCESS)
+    outln!("{}", Exported { path: arguments.to.clone(), ..exported });
+    Ok(Document::object(json!({
+        "file": arguments.to.to_string_lossy(),
+        "snapshot": selected.number,
+        "revision": state.revision(),
+        "raised_to": bump.to,
+    })))
+}
+
+async fn write(
+    state: &StateReader,
+    destination: Destination,
+    bump_to: Option<i64>,
+    _: &Permit,
+) -> anyhow::Result<Exported> {
+    let stream = match destination {
+        Destination::File(path) => return Ok(fetch::export(state, &path, bump_to).await?),
+        Destination::Output => File::from(io::stdout().as_fd().try_clone_to_owned()?),
+        Destination::Stream(path) => {
+            let opened = File::options().write(true).open(&path);
+            opened.with_context(|| format!("cannot write to {}", path.display()))?
         }
-        // The reader closed the pipe: exit with SIGPIPE's code.
+    };
+    match fetch::export_into(state, &std::env::temp_dir(), stream, bump_to).await {
         Err(FetchError::Export(ExportError::Path { source, .. }))
             if source.kind() == io::ErrorKind::BrokenPipe =>
         {
-            Ok(ExitCode::from(141))
+            Err(Failure::BrokenPipe.because(source).into())
         }
-        Err(error) => Err(error.into()),
+        exported => Ok(exported?),
     }
 }

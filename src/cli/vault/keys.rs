@@ -1,6 +1,7 @@
 //! `holdfast vault keys`, `recovery-key` and `rewrap`.
 
 use crate::cli::access::VaultArguments;
+use crate::cli::legacy::ExitCode;
 use crate::cli::replicas;
 use crate::cli::table::Table;
 use clap::Args;
@@ -9,7 +10,6 @@ use holdfast_restore::text;
 use holdfast_vault::format::SystemEntropy;
 use holdfast_vault::keys::RecoveryKey;
 use holdfast_vault::rewrap::KeyUse;
-use std::process::ExitCode;
 
 /// Arguments of `holdfast vault keys`.
 #[derive(Args)]
@@ -19,11 +19,11 @@ pub(crate) struct KeysArguments {
 }
 
 pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> {
-    let place = arguments.vault.resolve()?;
+    let place = arguments.vault.resolve(crate::cli::legacy::outcome())?;
     let configured: Vec<String> =
         place.place.providers.names().iter().map(ToString::to_string).collect();
     let replicas = replicas::of(&place)?;
-    let vault = place.open().await?;
+    let vault = place.open(crate::cli::legacy::outcome()).await?;
     let uses = vault.key_uses().await?;
     let own_needs = vault.key_needs().await?;
     let mut needs = OtherNeeds::default();
@@ -128,8 +128,8 @@ pub(crate) struct RewrapArguments {
 }
 
 pub(crate) async fn rewrap(arguments: &RewrapArguments) -> anyhow::Result<ExitCode> {
-    let place = arguments.vault.resolve()?;
-    let mut vault = place.open_to_write().await?;
+    let place = arguments.vault.resolve(crate::cli::legacy::outcome())?;
+    let mut vault = place.open_to_write(crate::cli::legacy::outcome()).await?;
     let (old_key, new_key) = (vault.recovery_key(), vault.other_recovery_key());
     if let Some(config) = &place.configured
         && misplaces_recovery_key(config, &place.place.address, &vault)

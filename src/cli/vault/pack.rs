@@ -1,13 +1,13 @@
 //! `holdfast vault pack`: switches a vault to packs, and packs its log.
 
 use crate::cli::access::VaultArguments;
+use crate::cli::legacy::ExitCode;
+use crate::cli::legacy::confirm;
 use crate::cli::progress::Progress;
-use crate::cli::recover::confirm;
 use clap::Args;
 use holdfast_agent::vaults::packing;
 use holdfast_restore::text;
 use holdfast_vault::log::PackReport;
-use std::process::ExitCode;
 
 /// Arguments of `holdfast vault pack`.
 #[derive(Args)]
@@ -23,8 +23,8 @@ pub(crate) struct PackArguments {
 }
 
 pub(super) async fn pack(arguments: &PackArguments) -> anyhow::Result<ExitCode> {
-    let place = arguments.vault.resolve()?;
-    let mut vault = place.open_to_write().await?;
+    let place = arguments.vault.resolve(crate::cli::legacy::outcome())?;
+    let mut vault = place.open_to_write(crate::cli::legacy::outcome()).await?;
     if !vault.head().packs_log {
         outln!(
             "Versions of Holdfast without packs will neither back up to {} nor restore from it. \

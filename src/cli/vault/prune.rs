@@ -1,6 +1,7 @@
 //! `holdfast vault prune`: prints the plan with a reason for each snapshot, then carries it out.
 
 use crate::cli::access::VaultArguments;
+use crate::cli::legacy::ExitCode;
 use crate::cli::table::Table;
 use clap::Args;
 use holdfast_agent::config::Config;
@@ -20,7 +21,6 @@ use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::vault::Vault;
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::ExitCode;
 use std::time::Duration;
 
 /// Arguments of `holdfast vault prune`.
@@ -100,10 +100,13 @@ impl PruneArguments {
 pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode> {
     let request = arguments.request();
     request.check()?;
-    let place = arguments.vault.resolve()?;
+    let place = arguments.vault.resolve(crate::cli::legacy::outcome())?;
     let config = place.config.clone();
-    let mut vault =
-        if arguments.plan_only { place.open().await? } else { place.open_to_write().await? };
+    let mut vault = if arguments.plan_only {
+        place.open(crate::cli::legacy::outcome()).await?
+    } else {
+        place.open_to_write(crate::cli::legacy::outcome()).await?
+    };
     let mut nodes = present_nodes(&vault, config.as_ref()).await?;
     if let Some(doubt) = nodes.doubt().filter(|_| arguments.plan_only) {
         errln!("Warning: the plan ignores a node, because {doubt}.");

@@ -1,13 +1,13 @@
 //! `holdfast vault stats`: what a store holds of a cluster, by kind.
 
 use crate::cli::access::VaultArguments;
-use crate::cli::store::Output;
+use crate::cli::contract::Output;
+use crate::cli::legacy::ExitCode;
 use crate::cli::table::Table;
 use clap::Args;
 use holdfast_restore::text;
 use holdfast_vault::stats::{Amount, Stats};
 use serde_json::{Value, json};
-use std::process::ExitCode;
 
 /// Arguments of `holdfast vault stats`.
 #[derive(Args)]
@@ -22,13 +22,17 @@ pub(crate) struct StatsArguments {
 }
 
 pub(super) async fn stats(arguments: &StatsArguments) -> anyhow::Result<ExitCode> {
-    let vault = arguments.vault.resolve()?.open().await?;
+    let vault = arguments
+        .vault
+        .resolve(crate::cli::legacy::outcome())?
+        .open(crate::cli::legacy::outcome())
+        .await?;
     let (stats, packs_log) = (Stats::of(vault.chain()).await?, vault.head().packs_log);
     if arguments.output == Output::Json {
         let kinds = stats.kinds.iter().map(|(kind, amount)| (kind.id().into(), as_json(amount)));
         let kinds = Value::Object(kinds.collect());
         let all = json!({"kinds": kinds, "total": as_json(&stats.total()), "packs_log": packs_log});
-        crate::cli::json::set(all);
+        crate::cli::legacy::set(all);
         return Ok(ExitCode::SUCCESS);
     }
     let header = &["kind", "objects", "size", "added in the last day"];

@@ -97,7 +97,7 @@ impl Worker {
         config: &DrillConfig,
     ) -> Proof {
         let selected = point::select(vault.chain(), selector).await?;
-        let log = selected.log.as_ref().map(|tail| tail.log().clone());
+        let log = selected.peek().log.as_ref().map(|tail| tail.log().clone());
         let report = self.drill.prove(vault, selected, selector.is_none(), config).await?;
         self.add_damage(log.iter().flat_map(|log| damage::of_log(vault.chain(), log)));
         if !report.passed() {

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use holdfast_core::ids;
+use holdfast_policies::outcome::{Caveat, Kind};
 use holdfast_vault::proto::Facts;
 
 use super::{BumpDecision, PlannedMember, PlannedSnapshot, RestorePlan, RestoreRequest};
@@ -72,7 +73,7 @@ pub(super) fn dropped(facts: &Facts) -> Vec<String> {
     dropped
 }
 
-pub(super) fn warnings(
+pub(super) fn notes(
     snapshot: &PlannedSnapshot<'_>,
     bump: &BumpDecision,
     revision: i64,
@@ -142,28 +143,19 @@ fn key_name(id: &str) -> String {
 }
 
 /// What would prevent etcd from starting, or make it start with other data.
-pub(super) fn startup_problems(
-    member: &PlannedMember,
-    place: &Place,
-    request: &RestoreRequest,
-) -> Vec<String> {
-    let mut notes = Vec::new();
-    if let Some(embedded) = Embedded::at(&place.data_dir) {
-        notes.push(format!(
-            "do not restore into this directory. It belongs to {}",
-            embedded.steps(&request.export_flags)
-        ));
-    }
-    if place.log_elsewhere {
-        notes.push(
-            "the existing member keeps its write-ahead log outside of its data directory; the \
-             restored one will be inside. Remove --wal-dir from etcd's flags, or also give \
-             --wal-dir DIR to this restore. With the old log, etcd stops with `member unknown`"
-                .to_owned(),
-        );
-    }
-    notes.extend(request.tls.missing(&member.peer_urls, &member.client_urls));
-    notes
+pub(super) fn startup_problems(place: &Place, request: &RestoreRequest) -> Vec<Caveat> {
+    let embedded = Embedded::at(&place.data_dir).map(|embedded| {
+        let steps = embedded.steps(&request.export_flags);
+        let text = format!("do not restore into this directory. It belongs to {steps}");
+        Caveat::new(Kind::EmbeddedDataDir, text)
+    });
+    let old_wal = place.log_elsewhere.then(|| {
+        let text = "the existing member keeps its write-ahead log outside of its data directory, \
+            and with that old log etcd stops with `member unknown`. Give etcd's --wal-dir to this \
+            restore too, or remove it from etcd's flags";
+        Caveat::new(Kind::OldWal, text)
+    });
+    embedded.into_iter().chain(old_wal).collect()
 }
 
 impl RestorePlan {

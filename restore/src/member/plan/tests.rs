@@ -2,6 +2,7 @@
 
 use super::*;
 use holdfast_core::versions::{V3_6, V3_7};
+use holdfast_policies::outcome::{Caveat, Kind};
 
 fn facts() -> Facts {
     Facts {
@@ -47,6 +48,18 @@ fn make(
     facts: &Facts,
     trim_to: Option<i64>,
 ) -> Result<RestorePlan, PlanError> {
+    Ok(make_noted(request, facts, trim_to)?.peek().clone())
+}
+
+fn kinds(plan: &Noted<RestorePlan>) -> Vec<Kind> {
+    plan.caveats().iter().map(Caveat::kind).collect()
+}
+
+fn make_noted(
+    request: &RestoreRequest,
+    facts: &Facts,
+    trim_to: Option<i64>,
+) -> Result<Noted<RestorePlan>, PlanError> {
     let selected = Selected {
         number: 42,
         trim_to,
@@ -176,13 +189,17 @@ fn plan_warns_of_problems_at_the_first_start() {
         high_water: HighWater::default(),
         size: StateSize::default(),
     };
-    let text = RestorePlan::make(&snapshot, &request(), &host).unwrap().to_string();
-    for piece in ["give --wal-dir DIR", "--peer-cert-file", "T14:… (the rest", "v1:a:b"] {
+    let plan = RestorePlan::make(&snapshot, &request(), &host).unwrap();
+    assert_eq!(plan.obstacle().map(Caveat::kind), Some(Kind::OldWal));
+    let text = plan.peek().to_string();
+    for piece in ["--peer-cert-file", "T14:… (the rest", "v1:a:b"] {
         assert!(text.contains(piece), "{piece} is not in\n{text}");
     }
     host.place.data_dir = "/var/lib/rancher/k3s/server/db/etcd".into();
-    let text = RestorePlan::make(&snapshot, &request(), &host).unwrap().to_string();
-    assert!(text.contains("k3s server --cluster-reset"), "{text}");
+    let plan = RestorePlan::make(&snapshot, &request(), &host).unwrap();
+    let obstacle = plan.obstacle().unwrap();
+    assert_eq!(obstacle.kind(), Kind::EmbeddedDataDir);
+    assert!(obstacle.text().contains("k3s server --cluster-reset"), "{obstacle:?}");
 }
 
 #[test]
@@ -233,17 +250,13 @@ fn a_second_restore_of_a_backup_begins_above_what_the_first_can_have_served() {
 #[test]
 fn the_plan_warns_near_the_quota_and_prints_the_flag_for_the_sources() {
     let plan = |live_bytes, quota_bytes| {
-        make(&request(), &Facts { live_bytes, quota_bytes, ..facts() }, None).unwrap().to_string()
+        make_noted(&request(), &Facts { live_bytes, quota_bytes, ..facts() }, None).unwrap()
     };
-    assert!(
-        plan(1900 << 20, 0)
-            .contains("WARNING: the database has 1.9 GiB, and etcd's default quota is 2.0 GiB")
-    );
-    assert!(plan(1900 << 20, 0).contains("--quota-backend-bytes 4294967296"));
-    assert!(!plan(1 << 30, 0).contains("--quota-backend-bytes"));
-    let roomy = plan(1900 << 20, 8 << 30);
-    assert!(
-        !roomy.contains("WARNING") && roomy.contains("--quota-backend-bytes 8589934592"),
-        "{roomy}"
-    );
+    let (near, roomy) = (plan(1900 << 20, 0), plan(1900 << 20, 8 << 30));
+    assert_eq!((kinds(&near), kinds(&roomy)), (vec![Kind::QuotaNear], vec![]));
+    assert!(near.caveats()[0].text().contains("has 1.9 GiB, and etcd's default quota is 2.0 GiB"));
+    assert!(near.peek().to_string().contains("--quota-backend-bytes 4294967296"));
+    assert!(roomy.peek().to_string().contains("--quota-backend-bytes 8589934592"));
+    assert!(!plan(1 << 30, 0).peek().to_string().contains("--quota-backend-bytes"));
+    assert_eq!(kinds(&plan(2100 << 20, 0)), [Kind::QuotaExceeded]);
 }

@@ -7,9 +7,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_kube::deletions::{Distance, Mark, Pause, Timeline, Trace, choice};
+use holdfast_policies::outcome::{Caveat, Kind, Noted};
 use holdfast_vault::log::Writes;
 
-use super::{PointError, Points};
+use super::{PointError, Points, lost_head};
 use crate::read::browse::Keys;
 use crate::read::past::{Past, Wanted, Window, in_brackets};
 use crate::read::select::Selected;
@@ -27,7 +28,7 @@ impl Points<'_> {
     ///
     /// # Errors
     /// See [`PointError`].
-    pub async fn before_delete(&self, keys: Keys) -> Result<Selected, PointError> {
+    pub async fn before_delete(&self, keys: Keys) -> Result<Noted<Selected>, PointError> {
         self.before_delete_of(keys, true).await
     }
 
@@ -37,7 +38,7 @@ impl Points<'_> {
         &self,
         keys: Keys,
         counts_leased: bool,
-    ) -> Result<Selected, PointError> {
+    ) -> Result<Noted<Selected>, PointError> {
         let counts = |trace: &&Trace| counts_leased || !trace.is_routine();
         let is_prefix = matches!(keys, Keys::Prefix(_));
         let wanted = match keys {
@@ -81,13 +82,14 @@ impl Points<'_> {
         let selected = self.at_revision(began.revision - 1, Some(past.lineage(began))).await;
         let failed =
             |source| PointError::BeforeDeletion { what: what.clone(), source: Box::new(source) };
-        let mut selected = selected.map_err(failed)?;
-        selected.reason = format!("{what}; {}", selected.reason);
-        let mut warnings = warnings(&past, &series, last.ended, is_prefix);
+        let selected = selected.map_err(failed)?;
+        let selected =
+            selected.map(|it| Selected { reason: format!("{what}; {}", it.reason), ..it });
+        let mut doubts = doubts(&past, &series, last.ended, is_prefix);
         let is_newer =
             |own: &&Trace| own.version.as_ref().is_some_and(|last| last.revision > began.revision);
-        warnings.extend((!counts_leased && series.iter().any(is_newer)).then(|| NEWER.to_owned()));
-        warnings.extend(guess.map(|([earlier, later], distance)| {
+        doubts.extend((!counts_leased && series.iter().any(is_newer)).then(|| NEWER.to_owned()));
+        doubts.extend(guess.map(|([earlier, later], distance)| {
             let count =
                 if distance == Distance::ProbablyNear { "one deletion" } else { "two deletions" };
             format!(
@@ -95,12 +97,13 @@ impl Points<'_> {
                  is unknown; they count as {count}. Check the result, or choose by `--revision`"
             )
         }));
-        Ok(selected.with_warnings(warnings).with_lost_head(self.chain.lost_head().await))
+        let doubts = doubts.into_iter().map(|text| Caveat::new(Kind::DeletionUncertain, text));
+        Ok(selected.with(doubts).with(encrypted(&series)).with(lost_head(self.chain).await))
     }
 }
 
 /// What may hide a later deletion than the write `last`, or an earlier beginning of a series.
-fn warnings(past: &Past<'_>, series: &[&Trace], last: Mark, is_prefix: bool) -> Vec<String> {
+fn doubts(past: &Past<'_>, series: &[&Trace], last: Mark, is_prefix: bool) -> Vec<String> {
     let (began, first) = (series[0].began, past.breaks.first);
     let is_near =
         |state: Mark| is_prefix && Pause::KEY_SERIES.distance(state, began) != Distance::Far;
@@ -108,15 +111,17 @@ fn warnings(past: &Past<'_>, series: &[&Trace], last: Mark, is_prefix: bool) -> 
         past.gap_warning(|one| one.resumes <= last && (is_near(one.resumes) || one.from == began));
     let near = near.into_iter().chain(past.beginning(0).filter(|_| is_near(first)));
     let later = past.gap_warning(|one| one.resumes > last && one.resumes.revision > 2);
-    let mut warnings = past.damage();
-    warnings.extend(near.map(|what| format!("{what}; the deletion may have begun there")));
-    warnings.extend(later.map(|what| format!("{what}; a later deletion may be among them")));
-    let mut edited = series
-        .iter()
-        .filter_map(|trace| trace.version.as_ref())
-        .filter(|version| version.number > 1);
+    let mut doubts = past.damage();
+    doubts.extend(near.map(|what| format!("{what}; the deletion may have begun there")));
+    doubts.extend(later.map(|what| format!("{what}; a later deletion may be among them")));
     let lacking = "the backup lacks earlier writes, so the deletion may have begun earlier";
-    warnings.extend(edited.clone().any(|version| version.is_going).then(|| lacking.to_owned()));
-    warnings.extend(edited.any(|version| version.is_unreadable).then(|| ENCRYPTED.to_owned()));
-    warnings
+    let mut versions = series.iter().filter_map(|trace| trace.version.as_ref());
+    doubts.extend(versions.any(|it| it.number > 1 && it.is_going).then(|| lacking.to_owned()));
+    doubts
+}
+
+fn encrypted(series: &[&Trace]) -> Option<Caveat> {
+    let mut versions = series.iter().filter_map(|trace| trace.version.as_ref());
+    let is_hidden = versions.any(|it| it.number > 1 && it.is_unreadable);
+    is_hidden.then(|| Caveat::new(Kind::DeletionEncrypted, ENCRYPTED))
 }

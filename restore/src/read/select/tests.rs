@@ -3,6 +3,14 @@
 use super::*;
 use proptest::prelude::*;
 
+fn select(all: &[Candidate], selector: Selector, now_ms: i64) -> Result<Selected, SelectError> {
+    Ok(super::select(all, selector, now_ms)?.peek().clone())
+}
+
+fn kinds(all: &[Candidate], selector: Selector) -> Vec<Kind> {
+    super::select(all, selector, NOW).unwrap().caveats().iter().map(Caveat::kind).collect()
+}
+
 const NOW: i64 = 1_800_000_000_000;
 const HOUR: i64 = 3_600_000;
 
@@ -30,7 +38,7 @@ fn latest_is_the_highest_number_whatever_the_clocks_say() {
     all[3].taken_ms += 1;
     let selected = select(&all, Selector::Latest, NOW).unwrap();
     assert_eq!(selected.number, 20);
-    assert!(selected.notes[0].starts_with("WARNING: snapshot 20 (revision 800"), "{selected:?}");
+    assert_eq!(kinds(&all, Selector::Latest), [Kind::DatedInFuture]);
     all.iter_mut().for_each(|one| one.taken_ms = NOW + 2 * RESTORE_FUTURE_MS);
     assert_eq!(select(&all, Selector::Latest, NOW).unwrap().number, 20);
     assert_eq!(select(&all, Selector::Number(20), NOW).unwrap().number, 20);
@@ -88,6 +96,8 @@ fn printed_time_selects_the_snapshot_it_was_printed_for() {
     // The clock went back afterwards: a later snapshot has an earlier time.
     all[2].taken_ms = all[1].taken_ms - HOUR;
     assert_eq!(select(&all, Selector::Time(shown(&all[1])), NOW).unwrap().number, 9);
+    assert_eq!(kinds(&all, Selector::Time(all[2].taken_ms + 1)), [Kind::ClockWrong]);
+    assert_eq!(kinds(&four(), Selector::Time(all[2].taken_ms + 1)), []);
     all[2].taken_ms = all[1].taken_ms + 1;
     let selected = select(&all, Selector::Time(shown(&all[1])), NOW).unwrap();
     assert_eq!(selected.number, 12);

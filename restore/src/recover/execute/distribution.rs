@@ -176,7 +176,7 @@ impl Preparation {
         let binary = agent.as_ref().and_then(|agent| agent.binary.as_deref());
         let binary = binary.map(|path| destination(&prepared.files.disk, path)).transpose()?;
         files.extend(binary.map(|path| PlannedFile { path, replaces: false }));
-        let notes = selected.warnings().map(str::to_owned).collect();
+        let notes = Vec::new() /* legacy: the warnings of `selected` */;
         let plan = DistributionPlan {
             distribution: program,
             files_from: files_from(prepared),

@@ -11,7 +11,6 @@ use crate::read::select::Selected;
 use crate::read::state::StateReader;
 use crate::recover::contents::Contents;
 use crate::recover::{RecoverError, failed};
-use crate::support::note::Note;
 
 /// The most lineages that are looked at.
 const MOST: usize = 16;
@@ -52,7 +51,7 @@ pub(crate) async fn read_state(
             format!("the vault's newest state is {what}, so the cluster before it counts")
         }
     };
-    selected.notes.push(Note::warning(note));
+    selected.notes.push(note); // legacy: was a warning
     Ok(read)
 }
 
@@ -84,7 +83,11 @@ async fn before_emptied(
         let own =
             points.restorable.intervals().into_iter().filter(|it| it.lineage == entry.lineage_id);
         let last = own.map(|it| it.last).max().unwrap_or(entry.revision);
-        return points.at_revision(last, Some(&entry.lineage_id)).await.map(Some).map_err(failed);
+        return points
+            .at_revision(last, Some(&entry.lineage_id))
+            .await
+            .map(|it| Some(it.legacy()))
+            .map_err(failed);
     }
     Ok(None)
 }

@@ -366,7 +366,13 @@ impl Survey {
             is_placed: false,
             keeps_survivor: request.keeps_survivor,
         };
-        let stored = candidates::state(vault, selected.clone(), &state.reader.facts()).await;
+        let stored = candidates::state(
+            vault,
+            /* legacy: its doubts are missing */
+            holdfast_policies::outcome::Noted::new(selected.clone()),
+            &state.reader.facts(),
+        )
+        .await;
         let mut survey = Survey {
             situation,
             request,

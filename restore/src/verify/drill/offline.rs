@@ -15,6 +15,7 @@ use crate::support::text;
 use holdfast_core::buckets::LEASE;
 use holdfast_core::check::check_member;
 use holdfast_core::membership::Founding;
+use holdfast_policies::outcome::Weight;
 
 use holdfast_vault::vault::Vault;
 use std::time::Instant;
@@ -22,7 +23,7 @@ use std::time::Instant;
 impl DrillRun<'_> {
     /// L0: all objects that a restore needs exist.
     pub(super) async fn open(&mut self, vault: &mut Vault) -> LevelResult<StateReader> {
-        let selected = &self.request.selected;
+        let selected = self.request.selected.peek();
         let opened = crate::read::point::open(vault, selected).await;
         let reader = opened.map_err(|error| fail(served::failed_level(&error), error))?;
         let objects = served::objects_exist(vault, &reader).await;
@@ -113,8 +114,9 @@ impl DrillRun<'_> {
 
     /// L4: the log has lost nothing that belongs to the state.
     pub(super) fn log(&mut self, state: &StateReader) -> LevelResult {
-        if let Some(loss) = &self.request.selected.loss {
-            return Err(fail(Level::L4, loss));
+        let mut caveats = self.request.selected.caveats().iter();
+        if let Some(loss) = caveats.find(|caveat| caveat.kind().weight() == Weight::Loss) {
+            return Err(fail(Level::L4, loss.text()));
         }
         match state.reader.tail() {
             Some(tail) => {

@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
 use std::pin::pin;
-use std::process::{ExitCode, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use futures::future::{Either, select};
@@ -95,7 +95,7 @@ pub(super) struct Answers {
 }
 
 /// Runs this process, if the command line asks for it. Call it before any thread is started.
-pub fn run_probe_if_requested() -> Option<ExitCode> {
+pub fn run_probe_if_requested() -> Option<u8> {
     let mut arguments = std::env::args_os().skip(1);
     arguments.next().filter(|command| command == COMMAND)?;
     let job: Job = serde_json::from_str(arguments.next()?.to_str()?).ok()?;
@@ -104,7 +104,7 @@ pub fn run_probe_if_requested() -> Option<ExitCode> {
         Err(error) => Outcome::NoNamespace(error.to_string()),
     };
     let is_told = serde_json::to_writer(io::stdout(), &outcome).is_ok();
-    Some(if is_told { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Some(u8::from(!is_told))
 }
 
 fn isolated(job: &Job) -> Result<Outcome, Box<dyn Error>> {

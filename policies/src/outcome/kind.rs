@@ -1,0 +1,202 @@
+//! The one table of caveats.
+//!
+//! One question sets a kind's weight: may the result be less than, or other than, what was asked
+//! for? If not, it is a note, and its row says why it is harmless. A doubt that appears on ordinary
+//! days teaches people to accept them all, so a sound system must raise none.
+
+use serde::Serialize;
+
+use Answer::{Fingerprint, Inventory, Revision, Snapshot};
+
+/// How much a caveat weighs, the lightest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Weight {
+    /// The result is what was asked for.
+    Note,
+    /// The command has done its part, and a step remains for a person.
+    Unfinished,
+    /// The result may be less than, or other than, what was asked for.
+    Doubt,
+    /// It is.
+    Loss,
+}
+
+/// A part of the request that names the result, and so settles some kinds of caveat. `--yes` and
+/// `--time` are none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Answer {
+    /// `--revision`.
+    Revision,
+    /// `--snapshot` with a number.
+    Snapshot,
+    /// `--fingerprint`.
+    Fingerprint,
+    /// `--survivor`.
+    Survivor,
+    /// `--lost`.
+    Lost,
+    /// The command is about what the store holds, and not about a state of the cluster.
+    Inventory,
+}
+
+#[derive(Clone, Copy)]
+struct Rule {
+    weight: Weight,
+    stops: bool,
+    answers: &'static [Answer],
+}
+
+/// The reason is for the reader of the table.
+const fn note(why_harmless: &str) -> Rule {
+    assert!(!why_harmless.is_empty());
+    Rule { weight: Weight::Note, stops: false, answers: &[] }
+}
+
+const UNFINISHED: Rule = Rule { weight: Weight::Unfinished, stops: false, answers: &[] };
+const DOUBT: Rule = Rule { weight: Weight::Doubt, stops: true, answers: &[] };
+const LOSS: Rule = Rule { weight: Weight::Loss, stops: true, answers: &[] };
+
+impl Rule {
+    const fn unless(self, answers: &'static [Answer]) -> Rule {
+        Rule { answers, ..self }
+    }
+
+    /// It changes only the exit code.
+    const fn stops_nothing(self) -> Rule {
+        Rule { stops: false, ..self }
+    }
+}
+
+macro_rules! kinds {
+    ($($(#[$doc:meta])+ $name:ident => $rule:expr,)+) => {
+        /// What a caveat is about. Scripts depend on these names, in snake case.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+        #[serde(rename_all = "snake_case")]
+        pub enum Kind {
+            $($(#[$doc])+ $name,)+
+        }
+
+        impl Kind {
+            #[cfg(test)]
+            pub(super) const ALL: &[Kind] = &[$(Kind::$name),+];
+
+            fn rule(self) -> Rule {
+                match self {
+                    $(Kind::$name => const { $rule },)+
+                }
+            }
+        }
+    };
+}
+
+impl Kind {
+    /// The weight of a caveat that the request has not answered.
+    pub fn weight(self) -> Weight {
+        self.rule().weight
+    }
+
+    pub(super) fn stops(self) -> bool {
+        self.rule().stops
+    }
+
+    pub(super) fn is_answered_by(self, answer: Answer) -> bool {
+        self.rule().answers.contains(&answer)
+    }
+}
+
+kinds! {
+    // Opening a vault or a snapshot file.
+
+    /// Every user can read the key file.
+    KeyFileExposed => note("the file is the operator's, and Kubernetes mounts Secrets like that"),
+    /// The configured key file is missing, so only the recovery key is used.
+    KeyFileMissing => note("the recovery key opens the same data, or the command fails"),
+    /// The vault has another fingerprint than the recovery sheet.
+    OtherFingerprint => DOUBT.unless(&[Fingerprint]),
+    /// Only the sheet names the vault, and that has had no backup for a day.
+    SheetOutdated => DOUBT.unless(&[Inventory]),
+    /// This machine's agent has seen a commit that the vault lacks.
+    RolledBack => LOSS.unless(&[Revision, Snapshot, Inventory]),
+    /// A commit, a ledger or a page of the catalogue is lost.
+    ChainDamaged => note("the choice of a state says whether that depends on what is lost"),
+    /// A bucket with versions hides objects of the vault.
+    HiddenObjects => DOUBT.unless(&[Revision, Snapshot, Inventory]),
+    /// The bucket does not list its hidden objects.
+    VersionsUnknown => note("most credentials lack that right, and a hole shows without it"),
+    /// The store has another chain of commits, or had one.
+    OtherChain => note("a fallback chain with a newer state has a caveat of its own"),
+
+    // Choosing a state.
+
+    /// The newest commit is lost.
+    HeadLost => LOSS.unless(&[Revision, Snapshot]),
+    /// A lost part of the chain may have named a later snapshot.
+    SnapshotsUnknown => DOUBT,
+    /// The snapshot that the request leads to cannot be restored.
+    SnapshotBroken => LOSS.unless(&[Revision, Snapshot]),
+    /// The revision log ends before the requested state.
+    LogHole => LOSS.unless(&[Revision, Snapshot]),
+    /// The revision log cannot be read, so it is unknown where it ends.
+    LogUnread => DOUBT,
+    /// The revision log goes on with another history.
+    LogForked => DOUBT.unless(&[Revision, Snapshot]),
+    /// The revision log did not give etcd's HashKV.
+    LogUnsound => LOSS,
+    /// The revisions around the requested time are missing, or have no time.
+    TimeInGap => DOUBT,
+    /// The choice by time depends on a clock that was wrong or was set back.
+    ClockWrong => DOUBT,
+    /// The vault has no state as late as the requested time, or only snapshots of that period.
+    EarlierState => note("a time asks for the newest recorded state at or before it"),
+    /// The newest snapshot is dated in the future.
+    DatedInFuture => note("snapshots are ordered by their numbers"),
+    /// The state is from before a restore, or another history has the same revision.
+    OtherTimeline => note("the request has led there, and the text names the other choice"),
+    /// The snapshot lacks records, because its member had lost them.
+    RecordsMissing => LOSS.unless(&[Snapshot]),
+    /// A whole snapshot takes the place of one that lacks records.
+    SnapshotPassedOver => note("writes or users that this leaves out have a caveat of their own"),
+    /// Members had different data in some records of the snapshot.
+    RecordsContested => DOUBT.stops_nothing(),
+    /// The deletion may have begun earlier, or a later one may be hidden.
+    DeletionUncertain => DOUBT,
+    /// The value is encrypted, so a deletionTimestamp in it cannot be seen.
+    DeletionEncrypted => note("the key has its last value, which is what the request names"),
+    /// A replica, a fallback chain, the spool or a snapshot that lacks records holds more.
+    NewerElsewhere => DOUBT.unless(&[Revision, Snapshot]),
+    /// A replica cannot be read, and may hold more.
+    ReplicaUnreadable => DOUBT.stops_nothing().unless(&[Revision, Snapshot]),
+    /// Users, roles or the switch for authentication differ in the snapshots around the state.
+    UsersChanged => DOUBT,
+
+    // `restore` and `vault export`.
+
+    /// The data directory belongs to k3s or rke2, which do not start on a restored one.
+    EmbeddedDataDir => LOSS,
+    /// The old member's write-ahead log is outside of its data directory, and stays there.
+    OldWal => LOSS,
+    /// A snapshot file has no checksum, and a write-ahead log beside it may have later writes.
+    WalBesideFile => DOUBT,
+    /// The new data directory has not got the owner or the SELinux label of the old one.
+    OwnerNotSet => UNFINISHED,
+    /// The restored member may not start as it is configured.
+    MemberSettings => note("the data is what was asked for, and the plan names the setting"),
+    /// The database is close to etcd's quota.
+    QuotaNear => note("etcd accepts writes, and `doctor` watches the space"),
+    /// The database is above etcd's quota.
+    QuotaExceeded => UNFINISHED,
+
+    // `recover`, `undo` and `member recover`.
+
+    // `backup`, `setup`, `config` and the maintenance of a vault.
+
+    // `status`, `drill`, `fleet` and the other checks.
+
+    /// A check has found something that needs attention.
+    CheckFailed => LOSS,
+
+    // `revert`, `deleted`, `log` and `kube`.
+
+    // `salvage`, `grow`, `join`, `reclaim` and `files`.
+}

@@ -1,0 +1,39 @@
+//! What a command hands over at its end: its result for `-o json`, and perhaps a failure.
+
+use serde_json::Value;
+
+/// A command's result for programs. It is printed only with `-o json`.
+#[must_use]
+pub(crate) struct Document {
+    pub(super) body: Body,
+    pub(super) failure: Option<anyhow::Error>,
+}
+
+pub(super) enum Body {
+    Object(Value),
+    Plain(Value),
+    None,
+    Legacy(u8),
+}
+
+impl Document {
+    /// An object, which gets `ok` and `caveats`, and on a failure `kind` and `error`.
+    pub(super) fn object(fields: Value) -> Document {
+        Document { body: Body::Object(fields), failure: None }
+    }
+
+    /// A list, or a format of etcdctl or kubectl. It keeps its shape.
+    pub(super) fn plain(value: Value) -> Document {
+        Document { body: Body::Plain(value), failure: None }
+    }
+
+    /// For a command that has written its data itself, or has no result.
+    pub(super) fn none() -> Document {
+        Document { body: Body::None, failure: None }
+    }
+
+    /// The document of a command that has failed with this error, if there is one.
+    pub(super) fn failed_with(self, failure: Option<impl Into<anyhow::Error>>) -> Document {
+        Document { failure: failure.map(Into::into), ..self }
+    }
+}
