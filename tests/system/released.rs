@@ -1,7 +1,7 @@
 //! Compatibility with the released version: flags, JSON output, metrics, the agent's state
 //! directory, vaults and data directories.
 //!
-//! The files in `tests/data/released/` come from the released binary; `record.sh` there creates
+//! The files in `tests/data/released/` come from released binaries; the scripts there create
 //! them. They define what must keep working, so never create them again to make a test pass.
 
 mod logs;
@@ -10,7 +10,7 @@ mod pages;
 use holdfast_tests::etcd::{BUNDLED, Etcd, Options, free_ports};
 use holdfast_tests::holdfast::{command, succeed};
 use holdfast_tests::workload::until;
-use pages::{Flag, Sample, samples, shape, verbs};
+use pages::{Flag, Sample, samples, shape, variables, verbs};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -56,7 +56,7 @@ fn unpack_to(archive: &Path, folder: &Path) {
 #[test]
 fn released_flags_are_still_accepted() {
     let verbs = verbs(&text("help.txt.zst"));
-    assert!(verbs.len() > 70, "{} pages", verbs.len());
+    assert!(verbs.len() > 110, "{} pages", verbs.len());
     let (mut wrong, mut count) = (Vec::new(), 0);
     for (verb, page) in &verbs {
         let (others, flags): (Vec<Flag>, Vec<Flag>) =
@@ -67,8 +67,7 @@ fn released_flags_are_still_accepted() {
             page.clone()
         });
         wrong.extend(help(verb, &others).err());
-        let variables = page.split("[env: ").skip(1).filter_map(|rest| rest.split('=').next());
-        let gone = variables.filter(|name| !page_now.contains(&format!("[env: {name}=")));
+        let gone = variables(page).into_iter().filter(|name| !variables(&page_now).contains(name));
         wrong.extend(gone.map(|name| format!("{}: {name} is not accepted", verb.join(" "))));
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));

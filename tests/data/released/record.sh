@@ -7,10 +7,11 @@
 set -euo pipefail
 H=$(readlink -f "$1"); mkdir -p "$2"; OUT=$(readlink -f "$2")
 W=$(mktemp -d); cd "$W"
-unset ${!HOLDFAST@} ${!ETCD@} ${!AWS@}
+unset "${!HOLDFAST@}" "${!ETCD@}" "${!AWS@}"
 PIDS=()
 stop() { kill "-${2:-TERM}" "$1" 2>/dev/null || true; wait "$1" 2>/dev/null || true; }
-trap 'for pid in "${PIDS[@]}"; do stop "$pid" KILL; done; cd /; rm -rf "$W"' EXIT
+clean_up() { for pid in "${PIDS[@]}"; do stop "$pid" KILL; done; cd /; rm -rf "$W"; }
+trap clean_up EXIT
 wait_for() { # SECONDS COMMAND...
   local end=$((SECONDS + $1)); shift
   until "$@" > /dev/null 2>&1; do
@@ -18,17 +19,6 @@ wait_for() { # SECONDS COMMAND...
     sleep 0.2
   done
 }
-
-# --- help pages -------------------------------------------------------------------------------------------------
-page() { printf '$ holdfast %s --help\n' "$*"; "$H" "$@" --help 2>&1 | sed "s/$(basename "$H")/holdfast/g"; }
-{
-  printf '$ holdfast --help\n'; "$H" --help | sed "s/$(basename "$H")/holdfast/g"
-  for verb in agent snapshots restore undo grow drill server "store doctor"; do page $verb; done
-  for verb in init check prune pin unpin recovery-key keys rewrap export; do page vault "$verb"; done
-  "$H" ctl --help | sed -n '/^COMMANDS:/,/^OPTIONS:/p' | sed -n 's/^  \([a-z -]*\)\t.*/\1/p' |
-    while read -r verb; do page ctl $verb; done
-  for verb in defrag hashkv migrate "snapshot restore" "snapshot status" version; do page utl $verb; done
-} | zstd -q -19 -f -o "$OUT/help.txt.zst"
 
 # --- a cluster, its vault, its agent ----------------------------------------------------------------------------
 CLIENT=http://127.0.0.1:22379; PEER=http://127.0.0.1:22380; PAGES=127.0.0.1:22979
@@ -118,7 +108,7 @@ json drill "$H" drill "${on_vault[@]}" --no-record -o json
 json store-doctor "$H" store doctor "file://$W/doctor" -o json
 json utl-snapshot-status "$H" utl snapshot status snap.db -w json
 json utl-hashkv "$H" utl hashkv snap.db -w json
-while read -r name words; do json "ctl-$name" "$H" ctl --endpoints $CLIENT $words -w json; done <<'E'
+while read -ra words; do json "ctl-${words[0]}" "$H" ctl --endpoints $CLIENT "${words[@]:1}" -w json; done <<'E'
 get get /registry/pods/default/p1
 put put /registry/pods/default/p1 again --prev-kv
 del del /registry/pods/default/p2 --prev-kv

@@ -13,6 +13,11 @@ pub(crate) fn verbs(pages: &str) -> Vec<(Vec<String>, String)> {
     pages.map(verb).collect()
 }
 
+/// The environment variables that a help page names.
+pub(crate) fn variables(page: &str) -> BTreeSet<&str> {
+    page.split("[env: ").skip(1).filter_map(|rest| rest.split(['=', ']']).next()).collect()
+}
+
 /// A flag on a help page.
 #[derive(Debug)]
 pub(crate) struct Flag {
@@ -82,9 +87,17 @@ fn value(name: &str, rest: &str) -> Option<String> {
         return default.split_whitespace().next().map(|text| text.trim_matches(['[', ']']).into());
     }
     if rest.starts_with(" <") {
-        let known = between("[default: ", ']').or_else(|| between("[possible values: ", ','));
+        let choice = between("[possible values: ", ']')
+            .and_then(|all| all.split(',').next().map(str::to_owned))
+            .or_else(|| {
+                Some(between("Possible values:", ':')?.trim_start_matches([' ', '-']).into())
+            });
+        // Other defaults are described in words.
+        let default = between("[default: ", ']').filter(|text| {
+            text.starts_with(|first: char| first.is_ascii_digit()) && !text.contains(' ')
+        });
         let placeholder = between(" <", '>').unwrap_or_default();
-        return Some(known.unwrap_or_else(|| example(name, &placeholder).to_owned()));
+        return Some(choice.or(default).unwrap_or_else(|| example(name, &placeholder).to_owned()));
     }
     let kind = rest.strip_prefix(' ').and_then(|rest| rest.split(' ').next()).unwrap_or_default();
     match kind {
@@ -108,6 +121,13 @@ fn example(name: &str, placeholder: &str) -> &'static str {
     match placeholder {
         "N" | "REVISION" | "COMMIT[:SHA256]" | "SECONDS" | "MINUTES" | "0-3" => "1",
         "TIME" => "2026-11-20T03:00:00Z",
+        "DURATION" => "1h",
+        "BUMP" => "none",
+        "FORMAT" => "json",
+        "SIZE" => "1GiB",
+        "PORT" => "1",
+        "IP" => "10.0.0.1",
+        "IP:PORT" => "127.0.0.1:1",
         "VERSION" => "3.6",
         "NAME=PEER_URL" | "NAME=CLIENT_URL" => "cp2=https://10.0.0.2:2380",
         "URL" if name == "from" => "file:///nowhere",
