@@ -5,7 +5,9 @@
 //! them. They define what must keep working, so never create them again to make a test pass.
 
 mod logs;
+mod node;
 mod pages;
+mod remarks;
 
 use holdfast_tests::etcd::{BUNDLED, Etcd, Options, free_ports};
 use holdfast_tests::holdfast::{command, succeed};
@@ -51,6 +53,27 @@ fn unpack_to(archive: &Path, folder: &Path) {
     std::io::copy(&mut zstd::Decoder::new(archive).unwrap(), &mut input).unwrap();
     drop(input);
     assert!(tar.wait().unwrap().success());
+}
+
+/// Asserts that `now` has every value of `then` in its place. It may have more fields.
+fn assert_contains(now: &Value, then: &Value, place: &str) {
+    match (now, then) {
+        (Value::Object(_), Value::Object(fields)) => {
+            for (name, then) in fields {
+                assert_contains(&now[name], then, &format!("{place}.{name}"));
+            }
+        }
+        (Value::Array(now), Value::Array(then)) if now.len() == then.len() => {
+            for (index, (now, then)) in now.iter().zip(then).enumerate() {
+                assert_contains(now, then, &format!("{place}[{index}]"));
+            }
+        }
+        _ => assert_eq!(now, then, "{place}"),
+    }
+}
+
+fn read_json(file: &Path) -> Value {
+    serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap()
 }
 
 #[test]

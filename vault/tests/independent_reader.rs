@@ -301,7 +301,7 @@ fn read_vault(folder: &Path, name: &str) -> String {
         writeln!(text, "packs {}", packs.len()).unwrap();
     }
     if head.has(35) {
-        text += &log::describe(&cluster, (&head.message(35), &packs), &cluster.catalogue(&head)[0]);
+        text += &log::describe(&cluster, (&head.message(35), &packs), &cluster.catalogue(&head));
     }
     text
 }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Has a released binary write vaults with a revision log, for tests/system/released/logs.rs:
+# Has a released binary write vaults with a revision log, for tests/system/released/logs.rs and remarks.rs:
 #
-#   record-log.sh BINARY NAME FOLDER SCENE...     the scenes are quota, epochs, files and packs
+#   record-log.sh BINARY NAME FOLDER SCENE...     the scenes are quota, epochs, files, packs and remarks
 #
 # FOLDER/NAME-SCENE is the vault. NAME-SCENE.tar.zst has etcd's data directory, the agent's state directory, and what
 # etcdctl read at some revisions. The agent's clock is set back by libfaketime, so that no machine finds the vaults to
@@ -11,10 +11,11 @@ H=$(readlink -f "$1"); NAME=$2; OUT=$(readlink -f "$3")
 PEERS=${HOLDFAST_PEERS:-$HOME/.cache/holdfast/peers}
 FAKE=(env LD_PRELOAD="$(ls /usr/lib/*/faketime/libfaketimeMT.so.1)" FAKETIME=-1000d FAKETIME_DONT_FAKE_MONOTONIC=1)
 CLIENT=http://127.0.0.1:22479; PEER=http://127.0.0.1:22480; PAGES=127.0.0.1:22989
-unset ${!HOLDFAST@} ${!ETCD@} ${!AWS@}
+unset "${!HOLDFAST@}" "${!ETCD@}" "${!AWS@}"
 W=$(mktemp -d); AGENT=; SERVER=
 stop() { kill "-${2:-TERM}" "$1" 2>/dev/null || true; wait "$1" 2>/dev/null || true; }
-trap 'for pid in $AGENT $SERVER; do stop "$pid" KILL; done; cd /; rm -rf "$W"' EXIT
+clean_up() { for pid in $AGENT $SERVER; do stop "$pid" KILL; done; cd /; rm -rf "$W"; }
+trap clean_up EXIT
 wait_for() { # COMMAND...
   local end=$((SECONDS + 60))
   until "$@" > /dev/null 2>&1; do
@@ -30,6 +31,8 @@ follow() { "${FAKE[@]}" "$H" agent --config agent.yaml >> agent.log 2>&1 & AGENT
 round() { "${FAKE[@]}" "$H" agent --once --config agent.yaml >> once.log 2>&1; }
 # Grants a lease whose id is its time to live, so that a state needs no list of leases.
 grant() { curl -sf $CLIENT/v3/lease/grant -d "{\"ID\": $1, \"TTL\": $1}"; printf -v LEASE %x "$1"; }
+# The lease of a killed agent would keep its successor waiting.
+revoke_agent() { for id in $(ctl lease list | grep -v -e found -e '^00000000'); do ctl lease revoke "$id"; done; }
 remember() { ctl get "" --prefix -w json > "$1/$(revision).json"; }
 
 prepare() { # SCENE
@@ -56,12 +59,15 @@ revisionLog: {recoveryPoint: 1s}
 E
 }
 
-begin() { # SCENE
-  prepare "$1"
+serve() {
   "$PEERS/etcd-3.6" --data-dir data --listen-client-urls $CLIENT --advertise-client-urls $CLIENT \
     --listen-peer-urls $PEER --initial-advertise-peer-urls $PEER --initial-cluster default=$PEER \
     --quota-backend-bytes $((4 << 20)) >> server.log 2>&1 & SERVER=$!
   wait_for ctl endpoint health
+}
+
+begin() { # SCENE
+  prepare "$1"; serve
   ctl put /registry/configmaps/shop/first 1
   "${FAKE[@]}" "$H" vault init --config agent.yaml
   round; follow
@@ -113,8 +119,7 @@ epochs() {
   mv vault away; ctl put /registry/configmaps/shop/spooled 1; remember spooled
   wait_for eval '! shows "log_spool_bytes 0"'
   stop "$AGENT" KILL; mv away vault
-  # The agent's own lease would keep its successor waiting.
-  for id in $(ctl lease list | grep -v -e found -e '^00000000'); do ctl lease revoke "$id"; done
+  revoke_agent
   finish
 }
 
@@ -173,6 +178,44 @@ packs() {
   on_vault drill
   stop "$SERVER"
   finish
+}
+
+# What is stored in texts and observations: the skew of the clock, revisions that etcd has lost, a database near its
+# quota, and the age of drilled data. Two nodes have different policies.
+remarks() {
+  prepare remarks; serve
+  on_vault() { "${FAKE[@]}" "$H" "$@" --config agent.yaml; }
+  echo 'care: {dataDir: data}' >> agent.yaml
+  sed -e 's/^stateDirectory:.*/stateDirectory: other/' \
+    -e 's|^schedule:.*|schedule: {rounds: "@hourly", timeZone: Europe/Berlin}|' \
+    -e 's/^retention:.*/retention: {last: 2, daily: 30}/' -e 's/^prune:.*/prune: {enabled: false, grace: 100h}/' \
+    -e 's/^revisionLog:.*/revisionLog: {window: 9d}/' agent.yaml > other.yaml
+  on_vault vault init
+  for n in $(seq 2 9); do printf "revision $n %.0s" $(seq 20) | ctl put "/shop/k$n"; done
+  round; remember stored
+  "${FAKE[@]}" "$H" backup --config other.yaml
+  on_vault drill
+  later() { env "${FAKE[@]:1}" FAKETIME=-997d "$H" "$@" --config agent.yaml; }
+  later drill; later drills -o json > drills.json || true
+
+  # The records share one page, which loses revisions 5 and 6.
+  stop "$SERVER"
+  "$PEERS/bbolt" compact -o compact.db data/member/snap/db
+  local offset; offset=$(grep -m1 -boa /shop/k2 compact.db | cut -d: -f1)
+  rm data/member/snap/db
+  "$PEERS/bbolt" surgery clear-page-elements compact.db --pageId $((offset / 4096)) --from-index 3 --to-index 5 \
+    --output data/member/snap/db
+  serve
+  until (($(ctl endpoint status -w fields | sed -n 's/^"DBSize" : //p') > 3200000)); do
+    printf 'ballast %.0s' $(seq 5000) | ctl put /ballast
+  done
+  round || true
+  follow; ctl put /shop/last 1; logged; remember stored
+  examined() { { on_vault status -o json || true; } | tee status.json | grep '"kind": "space"'; }
+  wait_for examined
+  # An agent that stops withdraws the figure of its free disk space.
+  stop "$AGENT" KILL; examined; revoke_agent
+  finish other drills.json status.json
 }
 
 for scene in "${@:4}"; do "$scene" > /dev/null; done

@@ -21,7 +21,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// The vault with its keys, its agent's state directory, and its cluster's data directory.
-fn unpack(name: &str) -> Site {
+pub(super) fn unpack(name: &str) -> Site {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("vault/tests/golden/vaults");
     let site = Site::on_disk();
     super::unpack_to(&golden.join(format!("{name}.tar.zst")), &site.path(""));
@@ -30,7 +30,7 @@ fn unpack(name: &str) -> Site {
 }
 
 /// What etcdctl read at some revisions, oldest first.
-fn states(site: &Site, folder: &str) -> Vec<State> {
+pub(super) fn states(site: &Site, folder: &str) -> Vec<State> {
     let mut states: Vec<State> =
         files(&site.path(folder), ".json").keys().map(read_state).collect();
     states.sort_by_key(|state| state.contents.revision);

@@ -55,7 +55,7 @@ fn add_pack(
 pub fn describe(
     cluster: &Cluster,
     (log, packs): (&Message, &[&Message]),
-    snapshot: &Message,
+    catalogue: &[Message],
 ) -> String {
     let (mut times, mut values) = (Times::new(), Values::new());
     for epoch in log.messages(1) {
@@ -86,7 +86,9 @@ pub fn describe(
             }
         }
     }
-    let after = snapshot.signed(6);
+    // The log may have been switched on after the first snapshots.
+    let mut revisions = catalogue.iter().map(|snapshot| snapshot.signed(6));
+    let after = revisions.find(|revision| times.contains_key(&(revision + 1))).unwrap();
     let through = (after..).find(|revision| !times.contains_key(&(revision + 1))).unwrap();
     let joined: Vec<u8> = values
         .range((after + 1, 0)..(through + 1, 0))
