@@ -180,7 +180,7 @@ impl Build<'_> {
     async fn copy(&self, from: &RestoreFrom) -> anyhow::Result<String> {
         let own = self.settings.agent.vault.clone();
         let vault = match &from.file {
-            Some(file) => import(file, &std::env::temp_dir()).await?.vault,
+            Some(file) => import(file, &std::env::temp_dir()).await?.legacy().vault,
             None => {
                 let config = VaultConfig {
                     url: from.url.clone().unwrap_or_default(),

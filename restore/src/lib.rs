@@ -31,7 +31,7 @@ pub use database::sample::Sampled;
 pub use database::{export, rebuild};
 pub use member::{check, plan, restore, swap};
 pub use node::{control_plane, server, start};
-pub use read::{browse, fetch, past, point, select, state};
+pub use read::{browse, fetch, past, point, select, state, users};
 #[doc(hidden)]
 pub use read::{candidates, usage};
 pub use support::origin::Origin;

@@ -11,3 +11,4 @@ pub mod point;
 pub mod select;
 pub mod state;
 pub mod usage;
+pub mod users;

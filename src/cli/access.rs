@@ -6,6 +6,7 @@
 //! recovery sheet supplies the address last, and then the vault must have its fingerprint.
 
 use super::consent::{self, Consent};
+use super::evidence::Witnesses;
 use super::failure;
 use super::point::PointArguments;
 use anyhow::{Context, anyhow, bail};
@@ -305,7 +306,9 @@ impl VaultPlace {
         which: &PointArguments,
         outcome: &Outcome,
     ) -> anyhow::Result<Vault> {
-        Ok(outcome.take(self.open_vault().await?.answered_by(&which.answers())))
+        let vault = self.open_vault().await?;
+        let answers = which.answers_to(&vault, vault.peek().chain()).await;
+        Ok(outcome.take(vault.answered_by(&answers)))
     }
 
     /// A vault that was moved keeps its fingerprint at both addresses, and an old sheet names the
@@ -412,6 +415,8 @@ impl VaultPlace {
             store = store.as_of(time.as_millisecond()).await?;
             errln!("Reading {} as it was at {time}.", store.address());
         }
+        let witnesses =
+            (!self.is_past()).then(|| Witnesses::read(&self.place.address, self.config.as_ref()));
         let read =
             if self.is_drilled { store.clone() } else { store.clone().keeping_small_objects() };
         let (opened, reliefs) = tokio::join!(Vault::open(read, options), reliefs(&store));
@@ -420,6 +425,9 @@ impl VaultPlace {
             Err(error) => return Err(self.explain(&store, error).await),
         };
         let mut noted = Noted::new(()).with(self.other_fingerprint(&vault));
+        if let Some(witnesses) = witnesses {
+            noted = noted.with(witnesses.check(vault.chain()).await);
+        }
         // A command that only reads may be looking for the damage that this fails on.
         if let Ok(Some(doubt)) = self.doubt_of_sheet(&vault).await {
             noted.add(Kind::SheetOutdated, doubt);

@@ -163,7 +163,7 @@ impl ConsoleArguments {
         let Some(path) = &self.file else {
             return Ok(Backups::Fleet(self.sources.start(Some(self.refresh))?));
         };
-        let imported = import(path, &std::env::temp_dir()).await?;
+        let imported = import(path, &std::env::temp_dir()).await?.legacy();
         let summary = input::summary(path, &imported);
         errln!("{summary}");
         let opened = OpenVault { vault: imported.vault, flags: path_flag("--file", Some(path))? };

@@ -64,7 +64,7 @@ pub(crate) fn run(arguments: &DiffArguments, outcome: &Outcome) -> anyhow::Resul
         let which = open_ended.unwrap_or(&arguments.second);
         let vault = arguments.backup.open_for(which, outcome).await?.vault;
         let select = async |point: &PointArguments| -> anyhow::Result<(Selected, i64)> {
-            let selected = outcome.take(point.select(vault.chain()).await?);
+            let selected = point.read(&vault, outcome).await?;
             let revision = revision(&vault, &selected);
             Ok((selected, revision))
         };

@@ -51,7 +51,7 @@ pub(crate) fn run(arguments: &GetArguments, outcome: &Outcome) -> anyhow::Result
     let format = if arguments.print_value_only { OutputFormat::Value } else { format };
     runtime()?.block_on(async {
         let mut vault = arguments.backup.open_for(&arguments.which, outcome).await?.vault;
-        let selected = outcome.take(arguments.which.select(vault.chain()).await?);
+        let selected = arguments.which.read(&vault, outcome).await?;
         let revision = revision(&vault, &selected);
         let count = if arguments.prefix {
             let reader = point::open(&mut vault, &selected).await?;

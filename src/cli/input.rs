@@ -110,7 +110,7 @@ impl FileArgument {
         if let Some(flag) = vault.typed_flag() {
             bail!("--file is read without a vault: leave out {flag}");
         }
-        let imported = import(path, directory).await?;
+        let imported = outcome.take(import(path, directory).await?);
         errln!("{}", summary(path, &imported));
         Ok(Some(imported))
     }

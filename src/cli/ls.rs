@@ -45,7 +45,7 @@ pub(crate) struct LsArguments {
 pub(crate) fn run(arguments: &LsArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     runtime()?.block_on(async {
         let mut vault = arguments.backup.open_for(&arguments.which, outcome).await?.vault;
-        let selected = outcome.take(arguments.which.select(vault.chain()).await?);
+        let selected = arguments.which.read(&vault, outcome).await?;
         let reader = point::open(&mut vault, &selected).await?;
         let prefix = arguments.prefix.clone().into_vec();
         let listing = Listing { prefix, up_to: selected.trim_to, values: Values::Start };

@@ -27,6 +27,7 @@ mod documents;
 mod drill;
 mod drills;
 mod etcdctl;
+mod evidence;
 mod failure;
 mod files;
 mod finish;

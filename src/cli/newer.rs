@@ -8,12 +8,17 @@ use holdfast_agent::log::last_spooled_revision;
 use holdfast_agent::vaults;
 use holdfast_agent::vaults::candidates::{Collected, Places, collect};
 use holdfast_policies::choice::{Candidate, Holder};
-use holdfast_policies::outcome::{Caveat, Kind, Noted};
-use holdfast_restore::candidates::{default_state, find_default_state, prefer_whole};
+use holdfast_policies::outcome::{Answer, Caveat, Kind, Noted};
+use holdfast_restore::candidates::{default_state, find_default_state};
 use holdfast_restore::select::Selected;
+use holdfast_restore::users;
 use holdfast_vault::Vault;
+use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::restorable::RecoveryPoint;
 use std::path::Path;
+
+const CONTESTED: &str = "members had different data in some records of this snapshot; it has the \
+    version that was backed up first";
 
 /// Selects the state that `which` names. `place`: `None` for a file.
 pub(super) async fn select(
@@ -29,25 +34,58 @@ pub(super) async fn select_among(
     (vault, place): (&Vault, Option<&VaultPlace>),
     which: &PointArguments,
 ) -> anyhow::Result<(Noted<Selected>, Vec<Candidate>)> {
-    which.refuse_future(vault.chain()).await?;
-    let selecting = which.select(vault.chain());
-    let Some(place) = place else { return Ok((selecting.await?, Vec::new())) };
+    let chain = vault.chain();
+    which.refuse_future(chain).await?;
+    let (found, hidden) = match place {
+        Some(place) => {
+            tokio::join!(
+                compare(vault, place, which),
+                VaultPlace::hidden(vault, LogSearch::Missing)
+            )
+        }
+        None => (which.select_whole(vault).await.map(|it| (it, Vec::new())), Noted::new(())),
+    };
+    let (mut selected, newer) = found.map_err(|error| with_causes(&error, hidden.caveats()))?;
+    let answers = which.answers_to(&hidden, chain).await;
+    selected.take(hidden.answered_by(&answers));
+
+    let state = selected.peek();
+    let answers = Vec::from_iter(which.names_base_of(state).then_some(Answer::Snapshot));
+    let users = users::doubt(chain, state).await.map(|doubt| doubt.answered_by(&answers));
+    let is_contested = chain.catalogue().get(state.number).is_some_and(|entry| entry.contested);
+    let contested = is_contested.then(|| Caveat::new(Kind::RecordsContested, CONTESTED));
+    Ok((selected.with(users).with(contested), newer))
+}
+
+/// Another store, or an earlier version of this one, may have what a selection has not found.
+fn with_causes(error: &anyhow::Error, caveats: &[Caveat]) -> anyhow::Error {
+    failure::reword(error, |message| {
+        caveats.iter().fold(message, |all, caveat| format!("{all}; {}", caveat.text()))
+    })
+}
+
+/// Selects the state, and compares it with the replicas, the fallback chains and the spool.
+async fn compare(
+    vault: &Vault,
+    place: &VaultPlace,
+    which: &PointArguments,
+) -> anyhow::Result<(Noted<Selected>, Vec<Candidate>)> {
     let (others, state_directory) = elsewhere(place)?;
     let places = Places::new(&place.place, &others, replicas::TIMEOUT);
     let spooled = state_directory.map(|directory| last_spooled_revision(directory, vault));
     let spooled = async { OptionFuture::from(spooled).await.flatten() };
     if which.is_default() {
-        let own = async { anyhow::Ok(default_state(vault, selecting.await?).await?) };
+        let own =
+            async { anyhow::Ok(default_state(vault, which.select(vault.chain()).await?).await?) };
         let collected = collect(vault, &places, own, spooled).await?;
         let (caveats, newer) = newer(&collected, true);
         return Ok((collected.state.selected.with(caveats), newer));
     }
-    let selecting =
-        async { anyhow::Ok(prefer_whole(vault, selecting.await?, !which.names_snapshot()).await?) };
     let has_others = !others.is_empty() || state_directory.is_some();
     let looking = (has_others && which.may_reach_beyond())
         .then(|| collect(vault, &places, find_default_state(vault), spooled));
-    let (selected, collected) = tokio::join!(selecting, OptionFuture::from(looking));
+    let (selected, collected) =
+        tokio::join!(which.select_whole(vault), OptionFuture::from(looking));
     let matters = |collected: &Collected| {
         let (revision, time_ms) =
             (collected.state.candidate.position.revision, collected.state.time_ms);
@@ -55,13 +93,8 @@ pub(super) async fn select_among(
     };
     let collected = collected.and_then(Result::ok).filter(matters);
     let (caveats, newer) = collected.map(|it| newer(&it, false)).unwrap_or_default();
-    match selected {
-        Ok(selected) => Ok((selected.with(caveats).answered_by(&which.answers()), newer)),
-        // Another store may have what this one lacks.
-        Err(error) => Err(failure::reword(&error, |message| {
-            caveats.iter().fold(message, |all, caveat| format!("{all}; {}", caveat.text()))
-        })),
-    }
+    let selected = selected.map_err(|error| with_causes(&error, &caveats))?;
+    Ok((selected.with(caveats).answered_by(&which.answers()), newer))
 }
 
 /// What may hold more than the vault's state. Its own losses are among its caveats already.

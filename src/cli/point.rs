@@ -3,12 +3,15 @@
 use super::progress::Progress;
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
+use holdfast_policies::choice::{self, Holder};
 use holdfast_policies::moment::{Direction, Moment, MomentError};
-use holdfast_policies::outcome::{Answer, Caveat, Kind, Noted};
+use holdfast_policies::outcome::{Answer, Caveat, Kind, Noted, Outcome};
 use holdfast_restore::Origin;
 use holdfast_restore::browse::{KeyRange, Keys};
+use holdfast_restore::candidates::{DefaultState, default_state, prefer_whole};
 use holdfast_restore::point::{self, Points};
 use holdfast_restore::select::{Selected, Selector};
+use holdfast_vault::Vault;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::restorable::{RecoveryPoint, Restorable, Scope};
 use jiff::{Timestamp, tz::TimeZone};
@@ -116,6 +119,25 @@ impl PointArguments {
         }
     }
 
+    /// What the options settle of the doubts that `chain` has all that was written last.
+    pub(super) async fn answers_to<T>(&self, doubts: &Noted<T>, chain: &Chain) -> Vec<Answer> {
+        let mut answers = self.answers();
+        if let Some(time) = self.time.as_ref().filter(|_| doubts.obstacle().is_some())
+            && let Ok(Some(newest_ms)) = newest_state_ms(chain).await
+            && time.timestamp().as_millisecond() <= newest_ms
+        {
+            answers.push(Answer::EarlierTime);
+        }
+        answers
+    }
+
+    /// Whether `--snapshot` names the one whose users the state gets.
+    pub(super) fn names_base_of(&self, selected: &Selected) -> bool {
+        self.snapshot
+            .as_ref()
+            .is_some_and(|word| word.parse() == Ok(Selector::Number(selected.number)))
+    }
+
     /// Whether the choice depends on the last deletion that the vault knows.
     pub(crate) fn is_by_deletion(&self) -> bool {
         self.deleted_keys().is_some()
@@ -184,6 +206,26 @@ impl PointArguments {
         refuse_future(self.time.as_ref(), chain).await
     }
 
+    /// Selects the state for a command that reads it, and hands its caveats over.
+    pub(crate) async fn read(&self, vault: &Vault, outcome: &Outcome) -> anyhow::Result<Selected> {
+        Ok(take_state(self.select_whole(vault).await?, vault, outcome))
+    }
+
+    /// Like [`PointArguments::select`], but a snapshot that lacks records gives way to a whole one.
+    pub(super) async fn select_whole(&self, vault: &Vault) -> anyhow::Result<Noted<Selected>> {
+        let chosen = self.select(vault.chain()).await?;
+        if !self.is_default() {
+            let whole = prefer_whole(vault, chosen, !self.names_snapshot()).await?;
+            return Ok(whole.answered_by(&self.answers()));
+        }
+        let DefaultState { selected, candidate, incomplete, .. } =
+            default_state(vault, chosen).await?;
+        let all = Vec::from_iter([candidate].into_iter().chain(incomplete));
+        let later = choice::take(&all[0], &all).objections;
+        let later = later.iter().filter(|other| other.holder == Holder::IncompleteSnapshot);
+        Ok(selected.with(later.map(|other| Caveat::new(Kind::NewerElsewhere, &other.text))))
+    }
+
     /// Selects the state. Prints which one, unless the options name it.
     pub(crate) async fn select(&self, chain: &Chain) -> anyhow::Result<Noted<Selected>> {
         ensure!(
@@ -213,6 +255,21 @@ impl PointArguments {
             .then(|| Caveat::new(Kind::OtherTimeline, EARLIER_HISTORY));
         Ok(selected.with(earlier).answered_by(&self.answers()))
     }
+}
+
+/// Hands the caveats of a state over, and names the flag that would answer them.
+pub(super) fn take_state(selected: Noted<Selected>, vault: &Vault, outcome: &Outcome) -> Selected {
+    let selected = outcome.take(selected);
+    let is_answerable =
+        |caveat: Caveat| caveat.stops() && !caveat.answered_by(&[Answer::Revision]).stops();
+    if outcome.caveats().into_iter().any(is_answerable) {
+        let mut flags = format!("--revision {}", super::browse::revision(vault, &selected));
+        if selected.is_from_earlier_history(vault.chain()) {
+            flags += &format!(" --snapshot {}", selected.number);
+        }
+        outcome.add(Kind::StateHasName, format!("`{flags}` chooses this state on purpose"));
+    }
+    selected
 }
 
 /// The time, if this machine's clock has not reached it.

@@ -4,6 +4,7 @@ pub(crate) mod member;
 
 use super::consent::{self, Consent};
 use super::output::Stream;
+use super::point::take_state;
 use super::progress::Progress;
 use super::source::SourceArguments;
 use super::urls::check_peer_urls;
@@ -85,7 +86,7 @@ pub(crate) fn run(arguments: &RestoreArguments, outcome: &Outcome) -> anyhow::Re
                 (source.select(&place, &vault).await?.0, vault)
             }
         };
-        let selected = outcome.take(selected);
+        let selected = take_state(selected, &vault, outcome);
         let state = StateReader::open(&mut vault, &selected).await?;
         let facts = state.reader.facts();
         let member = arguments.member.member(&node, &facts.members);

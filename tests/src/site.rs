@@ -34,6 +34,8 @@ pub struct CommandOutput {
     pub err: String,
     /// Whether the exit code was 0.
     pub succeeded: bool,
+    /// The exit code.
+    pub code: i32,
 }
 
 /// A provider of an EncryptionConfiguration.
@@ -282,7 +284,7 @@ impl Site {
         assert!(!crashed, "{line}: {status}\n{out}{}", tail(&err));
         let coloured = out.contains('\u{1b}') || err.contains('\u{1b}');
         assert!(!coloured, "{line}: terminal colours in a pipe\n{out}{}", tail(&err));
-        CommandOutput { out, err, succeeded: status.success() }
+        CommandOutput { out, err, succeeded: status.success(), code: status.code().unwrap_or(-1) }
     }
 
     /// Runs the binary and expects success.
@@ -303,7 +305,7 @@ impl Site {
     }
 
     /// Runs the binary, expects an error, and returns its error message, which begins with
-    /// `holdfast: ` on standard error.
+    /// `holdfast: ` on standard error. A refusal begins with the warnings that are its cause.
     ///
     /// # Panics
     /// It succeeds, or prints no error message.
@@ -315,7 +317,9 @@ impl Site {
         let found = lines.iter().rposition(|line| line.starts_with("holdfast: "));
         let at =
             found.unwrap_or_else(|| panic!("no message:\n{}{}", output.out, tail(&output.err)));
-        lines[at..].join("\n")
+        let warnings = lines[..at].iter().filter(|line| line.starts_with("WARNING: "));
+        let causes = warnings.filter(|_| lines[at].ends_with("To go on anyway:"));
+        Vec::from_iter(causes.chain(&lines[at..]).copied()).join("\n")
     }
 
     /// Records the output of a process that a test started by itself.

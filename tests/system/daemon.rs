@@ -26,6 +26,7 @@ mod majority;
 mod monitor;
 pub(crate) mod node_files;
 mod one_policy;
+mod outcomes;
 mod pacing;
 pub(crate) mod packs;
 mod points;

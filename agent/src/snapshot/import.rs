@@ -17,6 +17,7 @@ mod content;
 mod error;
 mod format;
 mod unpack;
+mod wal;
 
 pub use error::{ImportError, Problem};
 pub use unpack::Packing;
@@ -28,6 +29,7 @@ use crate::stop::{Stop, StopOnDrop};
 use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use content::Content;
 use holdfast_bolt::{Db, PageSource};
+use holdfast_policies::outcome::Noted;
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::format::{SegmentSettings, SystemEntropy};
 use holdfast_vault::init::VaultOptions;
@@ -60,9 +62,12 @@ pub struct Import {
 /// # Errors
 /// See [`Problem`].
 #[holdfast_vault::boxed]
-pub async fn import(path: &Path, directory: &Path) -> Result<Import, ImportError> {
+pub async fn import(path: &Path, directory: &Path) -> Result<Noted<Import>, ImportError> {
     let imported = fill_vault(path, directory).await;
-    imported.map_err(|problem| ImportError { path: path.to_owned(), problem })
+    let imported = imported.map_err(|problem| ImportError { path: path.to_owned(), problem })?;
+    let entry = imported.vault.chain().catalogue().latest().filter(|_| !imported.has_checksum);
+    let doubt = entry.and_then(|entry| wal::doubt(path, entry.raft_index));
+    Ok(Noted::new(imported).with(doubt))
 }
 
 /// The database of a member that the caller has stopped, as the source of a snapshot. `complete`
@@ -92,7 +97,8 @@ async fn fill_vault(path: &Path, directory: &Path) -> Result<Import, Problem> {
     let (stop, paths) = (Stop::default(), (path.to_owned(), directory.to_owned()));
     let _guard = StopOnDrop(stop.clone());
     let reading = tokio::task::spawn_blocking(move || read(open(&paths.0)?, &paths.1, stop));
-    let (spooled, packing, has_checksum) = reading.await.map_err(Problem::of_vault)??;
+    let (mut spooled, packing, has_checksum) = reading.await.map_err(Problem::of_vault)??;
+    spooled.facts.set_first_missing_revision(spooled.scan.missing.map(|missing| missing.first));
 
     let keys = Providers::from_recovery_key(RecoveryKey::random(&mut SystemEntropy));
     let mut vault = Vault::init(store, VaultOptions::new(keys)).await.map_err(Problem::of_vault)?;

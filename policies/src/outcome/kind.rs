@@ -22,14 +22,16 @@ pub enum Weight {
     Loss,
 }
 
-/// A part of the request that names the result, and so settles some kinds of caveat. `--yes` and
-/// `--time` are none.
+/// A part of the request that names the result, and so settles some kinds of caveat. `--yes` is
+/// none, and `--time` accepts nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Answer {
     /// `--revision`.
     Revision,
     /// `--snapshot` with a number.
     Snapshot,
+    /// A time before the vault's newest state. What may be missing after that changes nothing.
+    EarlierTime,
     /// `--fingerprint`.
     Fingerprint,
     /// `--survivor`.
@@ -117,11 +119,11 @@ kinds! {
     /// Only the sheet names the vault, and that has had no backup for a day.
     SheetOutdated => DOUBT.unless(&[Inventory]),
     /// This machine's agent has seen a commit that the vault lacks.
-    RolledBack => LOSS.unless(&[Revision, Snapshot, Inventory]),
+    RolledBack => LOSS.unless(&[Revision, Snapshot, Answer::EarlierTime, Inventory]),
     /// A commit, a ledger or a page of the catalogue is lost.
     ChainDamaged => note("the choice of a state says whether that depends on what is lost"),
     /// A bucket with versions hides objects of the vault.
-    HiddenObjects => DOUBT.unless(&[Revision, Snapshot, Inventory]),
+    HiddenObjects => DOUBT.unless(&[Revision, Snapshot, Answer::EarlierTime, Inventory]),
     /// The bucket does not list its hidden objects.
     VersionsUnknown => note("most credentials lack that right, and a hole shows without it"),
     /// The store has another chain of commits, or had one.
@@ -168,7 +170,9 @@ kinds! {
     /// A replica cannot be read, and may hold more.
     ReplicaUnreadable => DOUBT.stops_nothing().unless(&[Revision, Snapshot]),
     /// Users, roles or the switch for authentication differ in the snapshots around the state.
-    UsersChanged => DOUBT,
+    UsersChanged => DOUBT.unless(&[Snapshot]),
+    /// A flag would choose the same state on purpose.
+    StateHasName => note("it is advice beside the caveat that the flag would answer"),
 
     // `restore` and `vault export`.
 

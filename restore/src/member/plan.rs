@@ -281,8 +281,9 @@ impl RestorePlan {
         if host.free_bytes.is_some_and(|free| free < need_bytes) {
             notes.push(DISK_MAY_FILL.to_owned());
         }
-        let mut caveats = print::startup_problems(&place, request);
-        caveats.extend(quota.caveat(size.database_bytes));
+        // The size is an estimate. The result has the caveat if the quota is too small.
+        notes.extend(quota.caveat(size.database_bytes).map(|caveat| caveat.text().to_owned()));
+        let caveats = print::startup_problems(&place, request);
         let kubelet = joining::kubelet(request, &member, &place);
         let joining = Joining::make(&member, &facts.members, &request.tls);
         let moved_aside = place.occupied.then(|| place.aside(host.now_ms));

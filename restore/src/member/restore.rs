@@ -5,8 +5,9 @@
 //! files, all durable → compare HashKV, if requested → swap the directories. The existing data
 //! directory stays unchanged until the swap. A failed restore removes what it built.
 
-use holdfast_policies::outcome::{Noted, Permit};
+use holdfast_policies::outcome::{Caveat, Kind, Noted, Permit};
 use std::fmt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -24,12 +25,12 @@ use crate::database::rebuild::{Counts, Rebuild, RebuildError, RebuildSpec, Rebui
 use crate::database::writeback::Writeback;
 use crate::member::check::{OpenError, hashkv_of, open_database};
 use crate::member::plan::{Joining, RestorePlan};
-use crate::member::swap::{DurableOps, Recovered, SwapError, Workspace, recover};
+use crate::member::swap::{DurableOps, Place, Recovered, SwapError, Workspace, recover};
 use crate::read::fetch::{FetchError, blocking};
 pub use crate::read::state::source_hash;
 use crate::read::state::{Copied, StateReader};
 use crate::support::shell::shell_line;
-use crate::support::text;
+use crate::support::{label, text};
 
 /// The result of a restore.
 #[derive(Debug, Clone, Serialize)]
@@ -172,21 +173,29 @@ pub async fn restore(
     let (built, hash) = match built {
         Ok(built) => built,
         Err(error) => {
-            // Return the cause, not an error of the clean-up.
+            // Return the cause, not an error of the clean-up, which the next restore repeats.
             if let Err(left) = workspace.discard(&mut DurableOps) {
-                tracing::warn!(%left, "cannot remove the unfinished data directory");
+                tracing::info!(%left, "cannot remove the unfinished data directory");
             }
             return Err(error);
         }
     };
+    let label = label::of(&plan.place.data_dir);
     let moved_aside = workspace.swap_in(&mut DurableOps, now_ms)?;
     steps.done("put in place");
     let BuiltMember { rebuilt, copied: Copied { verified, .. }, .. } = built;
+    let mut caveats = Vec::from_iter(ownership(&plan.place, label.as_deref()));
+    // Old snapshots do not record that they lack records, so the selection could not say it.
+    let missing = rebuilt.missing.filter(|_| verified.facts.first_missing_revision().is_none());
+    caveats.extend(missing.map(|missing| {
+        Caveat::new(Kind::RecordsMissing, format!("{missing}; keys may be missing or out of date"))
+    }));
+    let quota = plan.quota.caveat(rebuilt.summary.size_bytes);
     let report = RestoreReport {
         data_dir: plan.place.data_dir.clone(),
         moved_aside,
         size_bytes: rebuilt.summary.size_bytes,
-        quota_warning: plan.quota.caveat(rebuilt.summary.size_bytes).map(|it| it.text().to_owned()),
+        quota_warning: quota.as_ref().map(|it| it.text().to_owned()),
         counts: rebuilt.counts,
         revision: rebuilt.revision,
         served_revision: rebuilt.served_revision,
@@ -202,7 +211,23 @@ pub async fn restore(
         joining: plan.joining.clone(),
         cleaned_up: recovered != Recovered::Clean,
     };
-    Ok(Noted::new(report))
+    Ok(Noted::new(report).with(caveats).with(quota))
+}
+
+/// The caveat if etcd may be unable to open the new directory. `label`: that of the old one.
+fn ownership(place: &Place, label: Option<&[u8]>) -> Option<Caveat> {
+    let (directory, found) = (place.target.display(), place.target.metadata().ok()?.uid());
+    let step = match place.owner {
+        Some((user, group)) if user != found => format!("chown -R {user}:{group} {directory}"),
+        _ if label.is_some() && label != label::of(&place.target).as_deref() => {
+            format!("restorecon -R {directory}")
+        }
+        _ => return None,
+    };
+    let text = format!(
+        "the restored files lack the old ones' owner or SELinux label; as root, run `{step}`"
+    );
+    Some(Caveat::new(Kind::OwnerNotSet, text))
 }
 
 async fn build_and_verify(
@@ -321,9 +346,6 @@ impl fmt::Display for RestoreReport {
             text::bytes(self.size_bytes),
             self.data_dir.display()
         )?;
-        if let Some(warning) = &self.quota_warning {
-            writeln!(f, "  {warning}")?;
-        }
         if trimmed > 0 {
             let dropped = text::count(trimmed, "record");
             writeln!(f, "  dropped {dropped} above revision {}", self.revision)?;
@@ -336,7 +358,7 @@ impl fmt::Display for RestoreReport {
             )?;
         }
         if let Some(missing) = &self.missing_revisions {
-            writeln!(f, "  WARNING: {missing}; keys may be missing or out of date")?;
+            writeln!(f, "  {missing}")?;
         }
         if self.created_leases > 0 {
             let leases = text::count(self.created_leases, "missing lease");

@@ -409,9 +409,9 @@ impl Selected {
     fn continued_by(mut self, base: &CatalogueEntry, tail: LogTail) -> Selected {
         let LogTail { after, through, .. } = tail;
         if through == after {
-            let is_later = tail.continues || tail.complete_ms > base.moment_ms();
+            self.is_after_snapshot = tail.continues || tail.complete_ms > base.moment_ms();
             let note = "users and roles are those of the snapshot's time; the log has only keys";
-            self.notes.extend(is_later.then(|| note.to_owned()));
+            self.notes.extend(self.is_after_snapshot.then(|| note.to_owned()));
             return self;
         }
         let time = text::time(tail.time_ms);
@@ -420,6 +420,6 @@ impl Selected {
             "the log adds {}; users, roles and the counts above are those of revision {after}",
             text::count(through - after, "revision")
         ));
-        Selected { log: Some(tail), ..self }
+        Selected { log: Some(tail), is_after_snapshot: true, ..self }
     }
 }

@@ -63,6 +63,8 @@ pub struct Selected {
     pub trim_to: Option<i64>,
     /// The revisions that the log adds to it.
     pub log: Option<LogTail>,
+    /// Whether the log shows that the cluster had this state later than at its snapshot.
+    pub is_after_snapshot: bool,
     /// Whether an earlier history has another revision of the number that was asked for.
     pub is_ambiguous: bool,
     /// Why it was selected.

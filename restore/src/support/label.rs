@@ -9,15 +9,19 @@ const ATTRIBUTE: &str = "security.selinux";
 /// A label with many categories is long.
 const MAX_BYTES: usize = 4096;
 
-/// Gives `path` and all below it the label of `model`, if that has one. A failure is a warning,
+/// Gives `path` and all below it the label of `model`, if that has one. A failure stops nothing,
 /// because the label that the files have may do.
 pub(crate) fn copy(model: &Path, path: &Path) {
-    let mut label = [0; MAX_BYTES];
-    let Ok(length) = getxattr(model, ATTRIBUTE, &mut label) else { return };
-    if let Err(error) = set(path, &label[..length]) {
-        let model = model.display();
-        tracing::warn!(%error, "cannot copy the SELinux label; run `restorecon -R {model}`");
+    if let Some(Err(error)) = of(model).map(|label| set(path, &label)) {
+        tracing::info!(%error, path = %path.display(), "cannot copy the SELinux label");
     }
+}
+
+/// The label of a path, if it has one.
+pub(crate) fn of(path: &Path) -> Option<Vec<u8>> {
+    let mut label = [0; MAX_BYTES];
+    let length = getxattr(path, ATTRIBUTE, &mut label).ok()?;
+    Some(label[..length].to_vec())
 }
 
 fn set(path: &Path, label: &[u8]) -> std::io::Result<()> {
@@ -33,7 +37,7 @@ fn set(path: &Path, label: &[u8]) -> std::io::Result<()> {
 
 /// The label of a path, after it has got `new`. `None` if only root may set one, or a policy.
 #[cfg(test)]
-pub(crate) fn of(path: &Path, new: Option<&str>) -> Option<String> {
+pub(crate) fn text_of(path: &Path, new: Option<&str>) -> Option<String> {
     new.map(|label| set(path, label.as_bytes())).transpose().ok()?;
     let mut label = [0; MAX_BYTES];
     let length = lgetxattr(path, ATTRIBUTE, &mut label).ok()?;

@@ -4,7 +4,7 @@ use crate::cli::consent::{self, Consent};
 use crate::cli::document::Document;
 use crate::cli::input::{Backup, InputArguments};
 use crate::cli::newer;
-use crate::cli::point::PointArguments;
+use crate::cli::point::{PointArguments, take_state};
 use crate::cli::progress::Progress;
 use crate::cli::{now_ms, output};
 use anyhow::{Context, bail};
@@ -56,7 +56,8 @@ pub(super) async fn export(
     }
     let Backup { mut vault, place, .. } =
         arguments.backup.open_for(&arguments.which, outcome).await?;
-    let selected = outcome.take(newer::select((&vault, place.as_ref()), &arguments.which).await?);
+    let selected = newer::select((&vault, place.as_ref()), &arguments.which).await?;
+    let selected = take_state(selected, &vault, outcome);
     let state = StateReader::open(&mut vault, &selected).await?;
     let mark = match arguments.bump {
         BumpChoice::Auto => point::high_water(vault.chain(), &selected).await,

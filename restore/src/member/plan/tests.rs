@@ -48,18 +48,6 @@ fn make(
     facts: &Facts,
     trim_to: Option<i64>,
 ) -> Result<RestorePlan, PlanError> {
-    Ok(make_noted(request, facts, trim_to)?.peek().clone())
-}
-
-fn kinds(plan: &Noted<RestorePlan>) -> Vec<Kind> {
-    plan.caveats().iter().map(Caveat::kind).collect()
-}
-
-fn make_noted(
-    request: &RestoreRequest,
-    facts: &Facts,
-    trim_to: Option<i64>,
-) -> Result<Noted<RestorePlan>, PlanError> {
     let selected = Selected {
         number: 42,
         trim_to,
@@ -75,6 +63,7 @@ fn make_noted(
         request,
         &host(),
     )
+    .map(|plan| plan.peek().clone())
 }
 
 #[test]
@@ -250,13 +239,14 @@ fn a_second_restore_of_a_backup_begins_above_what_the_first_can_have_served() {
 #[test]
 fn the_plan_warns_near_the_quota_and_prints_the_flag_for_the_sources() {
     let plan = |live_bytes, quota_bytes| {
-        make_noted(&request(), &Facts { live_bytes, quota_bytes, ..facts() }, None).unwrap()
+        make(&request(), &Facts { live_bytes, quota_bytes, ..facts() }, None).unwrap()
     };
-    let (near, roomy) = (plan(1900 << 20, 0), plan(1900 << 20, 8 << 30));
-    assert_eq!((kinds(&near), kinds(&roomy)), (vec![Kind::QuotaNear], vec![]));
-    assert!(near.caveats()[0].text().contains("has 1.9 GiB, and etcd's default quota is 2.0 GiB"));
-    assert!(near.peek().to_string().contains("--quota-backend-bytes 4294967296"));
-    assert!(roomy.peek().to_string().contains("--quota-backend-bytes 8589934592"));
-    assert!(!plan(1 << 30, 0).peek().to_string().contains("--quota-backend-bytes"));
-    assert_eq!(kinds(&plan(2100 << 20, 0)), [Kind::QuotaExceeded]);
+    let (near, roomy) = (plan(1900 << 20, 0).to_string(), plan(1900 << 20, 8 << 30).to_string());
+    assert!(near.contains("the database has 1.9 GiB, and etcd's default quota is 2.0 GiB"));
+    assert!(near.contains("--quota-backend-bytes 4294967296"));
+    assert!(!roomy.contains("the database has") && roomy.contains("-bytes 8589934592"), "{roomy}");
+    let small = plan(1 << 30, 0);
+    assert!(!small.to_string().contains("--quota-backend-bytes"));
+    let kinds = [1024, 1900, 2100].map(|mib| small.quota.caveat(mib << 20).map(|it| it.kind()));
+    assert_eq!(kinds, [None, Some(Kind::QuotaNear), Some(Kind::QuotaExceeded)]);
 }

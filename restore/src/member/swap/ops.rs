@@ -87,7 +87,7 @@ pub(super) fn owner_of(folder: &Path) -> Option<(u32, u32)> {
 }
 
 /// Changes the owner of a directory tree. Only root can do that; for other users the files keep
-/// their owner.
+/// their owner, which the result of a restore then names.
 pub(super) fn change_owner(path: &Path, owner: (u32, u32)) -> io::Result<()> {
     let meta = fs::symlink_metadata(path)?;
     if (meta.uid(), meta.gid()) != owner {
@@ -96,8 +96,6 @@ pub(super) fn change_owner(path: &Path, owner: (u32, u32)) -> io::Result<()> {
                 if error.kind() == io::ErrorKind::PermissionDenied
                     && !rustix::process::geteuid().is_root() =>
             {
-                let path = path.display();
-                tracing::warn!(%path, "cannot change the owner of the restored files without root rights");
                 return Ok(());
             }
             given => given?,

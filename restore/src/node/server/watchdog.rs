@@ -42,7 +42,7 @@ impl Watchdog {
             // An image without a shell: its container ends with this process.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             Err(error) => {
-                tracing::warn!(%error, "cannot start /bin/sh: if this process is killed, its server keeps running");
+                tracing::info!(%error, "cannot start /bin/sh: if this process is killed, its server keeps running");
             }
             Ok(_) => {}
         }

@@ -77,16 +77,17 @@ impl Points<'_> {
         time_ms: i64,
     ) -> Noted<Selected> {
         let known_ms = tail.complete_ms.max(tail.time_ms).max(base.moment_ms());
-        // Times are printed rounded up, and such a time names the state that it was printed for.
-        let is_known =
-            time_ms <= known_ms || time_ms == text::whole_second(known_ms).saturating_mul(1000);
+        let is_known = is_reached(time_ms, known_ms);
         tail.obstacle.take_if(|it| is_known && !matches!(it, Obstacle::OtherHistory(_)));
         let mut caveats = Vec::from_iter(tail.doubt.map(|doubt| of_log(doubt, tail.through)));
         if !tail.continues && tail.obstacle.is_none() && !is_known {
             let gap = self.gap_after(base, tail.through, known_ms);
             caveats.extend(gap.or_else(|| earlier_state(known_ms, time_ms)));
         }
-        self.with_tail(selected, base, tail).with(caveats)
+        let names_snapshot = tail.through == tail.after && is_reached(time_ms, base.moment_ms());
+        let selected = self.with_tail(selected, base, tail).with(caveats);
+        selected
+            .map(|it| Selected { is_after_snapshot: it.is_after_snapshot && !names_snapshot, ..it })
     }
 
     /// The caveat if the log has stopped at a revision, and a later snapshot shows that etcd has not.
@@ -108,6 +109,12 @@ impl Points<'_> {
             Caveat::new(Kind::TimeInGap, text)
         })
     }
+}
+
+/// Whether the state of `known_ms` is the one that a time asks for. Times are printed rounded up,
+/// and such a time names the state that it was printed for.
+fn is_reached(time_ms: i64, known_ms: i64) -> bool {
+    time_ms <= known_ms || time_ms == text::whole_second(known_ms).saturating_mul(1000)
 }
 
 /// `last`: the last revision that is known to be from before the requested time.

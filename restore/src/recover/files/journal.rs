@@ -534,7 +534,7 @@ mod tests {
         for old in [data.join("member"), log.clone()] {
             fs::create_dir_all(old).unwrap();
         }
-        if [&data, &log].iter().any(|old| label::of(old, Some(LABEL)).is_none()) {
+        if [&data, &log].iter().any(|old| label::text_of(old, Some(LABEL)).is_none()) {
             return;
         }
         let place = Place::inspect(&data).unwrap().with_log_dir(&log).unwrap();
@@ -545,7 +545,7 @@ mod tests {
         new.swap_in(&mut DurableOps, 0).unwrap();
         replace(&data.join("file"), 0o755, |new| fs::write(new, "")).unwrap();
         for path in [data.join("member/snap"), data.join("file"), data, log] {
-            assert_eq!(label::of(&path, None).as_deref(), Some(LABEL), "{path:?}");
+            assert_eq!(label::text_of(&path, None).as_deref(), Some(LABEL), "{path:?}");
         }
     }
 
