@@ -14,7 +14,9 @@ use holdfast_agent::report::metrics::Metrics;
 use holdfast_agent::report::shared::Shared;
 use holdfast_agent::report::state::{AgentState, DrillFailure};
 use holdfast_agent::vaults::damage::DamagedObject;
+use holdfast_policies::outcome::Noted;
 use holdfast_restore::drill::{DrillReport, Failure, Level, Recorded};
+use holdfast_restore::select::Selected;
 use holdfast_vault::format::ObjectId;
 use holdfast_vault::proto::Report;
 use holdfast_vault::vault::Vault;
@@ -36,7 +38,7 @@ impl Drill for FakeDrill {
     async fn prove(
         &self,
         _: &mut Vault,
-        selected: holdfast_restore::select::Selected,
+        selected: Noted<Selected>,
         _: bool,
         _: &DrillConfig,
     ) -> Result<DrillReport, String> {
@@ -45,7 +47,7 @@ impl Drill for FakeDrill {
         Ok(DrillReport {
             file: None,
             id: String::new(),
-            snapshot: selected.number,
+            snapshot: selected.peek().number,
             revision: 0,
             started_ms: 1,
             finished_ms: 2,
@@ -62,6 +64,7 @@ impl Drill for FakeDrill {
             control_plane: None,
             kubernetes: None,
             notes: Vec::new(),
+            lacks_checksum: false,
             recorded: Recorded::No,
         })
     }
@@ -75,7 +78,7 @@ impl Drill for Observer {
     async fn prove(
         &self,
         _: &mut Vault,
-        _: holdfast_restore::select::Selected,
+        _: Noted<Selected>,
         _: bool,
         _: &DrillConfig,
     ) -> Result<DrillReport, String> {

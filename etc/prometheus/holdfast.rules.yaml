@@ -187,8 +187,8 @@ groups:
           description: >-
             With the kind `window`, the storage has lost or archived older revisions, and no replica has them. With
             `replica`, a replica is behind the vault. With `log_writer`, no agent writes the revision log.
-            `holdfast status` names the times and files. A hole in the window ends when the files are back, or when
-            it expires. See docs/reference/messages.md in /usr/share/doc/holdfast.
+            `holdfast status` names the times and files. A hole in the window ends when the files are back, when it
+            expires, or with `holdfast status --accept holes`. See docs/reference/messages.md in /usr/share/doc/holdfast.
 
       - alert: HoldfastLogBehind
         expr: |

@@ -2,11 +2,13 @@
 //!
 //! The files are not merged. A recovery takes one file, so the verdict must hold for one.
 
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 use holdfast_agent::vaults::sheet::Sheet;
 use holdfast_agent::vaults::{ConnectKms, KeyFiles};
+use holdfast_policies::outcome::{Kind, Outcome};
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::keys::{KeyName, Providers, Sealing, WrapError};
@@ -18,14 +20,15 @@ use crate::search::Failure;
 /// The most files in a folder of keys.
 const MAX_FILES: usize = 20_000;
 
+/// The provider's kind, its name and the key id of a wrap.
+pub(crate) type WrapName = [String; 3];
+
 /// All keys that were given.
 #[derive(Debug, Default)]
 pub struct Keys {
     files: Vec<KeyFile>,
     /// The YAML files that cannot be read. Each may be the sheet of a cluster that is gone.
     pub(crate) unusable: Vec<Failure>,
-    /// What the user should know about the files.
-    pub warnings: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -35,6 +38,8 @@ struct KeyFile {
     /// The flags that give it to another command.
     flags: Vec<String>,
     sheet: Option<Sheet>,
+    /// `None`: it is a recovery key, or `--unsealed`.
+    path: Option<PathBuf>,
 }
 
 /// An open copy of a cluster.
@@ -47,11 +52,16 @@ pub struct OpenVault {
 }
 
 impl Keys {
-    /// Adds a key file, or all in a folder. Other files in the folder give a warning.
-    pub fn add_path(&mut self, path: &Path, connect: &ConnectKms) -> anyhow::Result<()> {
+    /// Adds a key file, or all in a folder. Other files in the folder give a note.
+    pub fn add_path(
+        &mut self,
+        path: &Path,
+        connect: &ConnectKms,
+        outcome: &Outcome,
+    ) -> anyhow::Result<()> {
         let files = |path| KeyFiles { encryption_config: Some(path), ..KeyFiles::default() };
         if !path.is_dir() {
-            return self.add(&files(path.to_owned()), connect);
+            return self.add(&files(path.to_owned()), connect, outcome);
         }
         let entries = path.read_dir().with_context(|| format!("cannot read {}", path.display()))?;
         let paths = entries.take(MAX_FILES + 1).map(|entry| Ok(entry?.path()));
@@ -65,11 +75,11 @@ impl Keys {
             let is_yaml = path.extension().is_some_and(|end| end == "yaml" || end == "yml");
             let address = path.display().to_string();
             let added = match path.is_file() {
-                true => self.add(&files(path), connect),
+                true => self.add(&files(path), connect, outcome),
                 false => Err(anyhow!("{address} is not a regular file")),
             };
             let Err(error) = added else { continue };
-            self.warnings.push(format!("left out of the keys: {error}"));
+            outcome.add(Kind::KeyFileSkipped, format!("left out of the keys: {error}"));
             // The error can quote the file, so no page shows it.
             let reason = "this key file or recovery sheet cannot be read".to_owned();
             self.unusable.extend(is_yaml.then_some(Failure { address, reason }));
@@ -79,9 +89,14 @@ impl Keys {
     }
 
     /// Adds keys that are used together.
-    pub fn add(&mut self, files: &KeyFiles, connect: &ConnectKms) -> anyhow::Result<()> {
+    pub fn add(
+        &mut self,
+        files: &KeyFiles,
+        connect: &ConnectKms,
+        outcome: &Outcome,
+    ) -> anyhow::Result<()> {
         let providers = files.providers(connect)?;
-        self.warnings.extend(files.exposures());
+        files.exposures().for_each(|text| outcome.add(Kind::KeyFileExposed, text));
         let mut flags = Vec::new();
         let paths =
             [("--keys", &files.encryption_config), ("--recovery-key-file", &files.recovery_key)];
@@ -92,7 +107,8 @@ impl Keys {
         }
         flags.extend((files.sealing == Sealing::None).then(|| "--unsealed".to_owned()));
         let sheet = files.encryption_config.as_deref().and_then(Sheet::read);
-        self.files.push(KeyFile { names: providers.names(), providers, flags, sheet });
+        let path = files.encryption_config.clone();
+        self.files.push(KeyFile { names: providers.names(), providers, flags, sheet, path });
         Ok(())
     }
 
@@ -103,6 +119,21 @@ impl Keys {
 
     pub(crate) fn sheets(&self) -> impl Iterator<Item = &Sheet> {
         self.files.iter().filter_map(|file| file.sheet.as_ref())
+    }
+
+    /// The key files that fit none of these wraps. A sheet is left out, since it names its vault.
+    pub(crate) fn unused<'a>(&self, wraps: impl Iterator<Item = &'a WrapName>) -> Vec<&Path> {
+        let (mut by_name, mut by_id) = (BTreeSet::new(), BTreeSet::new());
+        for [kind, name, key_id] in wraps {
+            by_name.insert((kind.as_str(), name.as_str()));
+            by_id.insert((kind.as_str(), key_id.as_str()));
+        }
+        let is_used = |own: &KeyName| match &own.key_id {
+            Some(key_id) => by_id.contains(&(own.kind.as_str(), key_id)),
+            None => by_name.contains(&(own.kind.as_str(), &own.name)),
+        };
+        let unused = |file: &&KeyFile| file.sheet.is_none() && !file.names.iter().any(is_used);
+        self.files.iter().filter(unused).filter_map(|file| file.path.as_deref()).collect()
     }
 
     /// Opens a cluster with the file that opens most of it. A refusal names the key that is needed,

@@ -5,6 +5,7 @@
 //! A replica gets its commits from the vault. It can be ahead because it was read later, so the
 //! vault is then read again. If the vault still lacks the commit, it has lost it.
 
+use std::collections::BTreeSet;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use holdfast_vault::{Store, StoreOptions};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::keys::{Keys, OpenVault};
+use crate::keys::{Keys, OpenVault, WrapName};
 use crate::line::{Line, State};
 use crate::now_ms;
 use crate::reading::Reading;
@@ -31,6 +32,9 @@ const AT_ONCE_IN_BUCKET: usize = 64;
 const AT_ONCE_IN_DIRECTORY: usize = 8;
 /// What the chains of all clusters that are being read may take.
 const MEMORY_MIB: u16 = 112;
+
+const VANISHED: &str = "`holdfast vault copy` brings a vault back from a replica. If the cluster \
+                        or the key is retired, take that file out of --keys";
 
 /// An address to search.
 #[derive(Debug, Clone)]
@@ -75,6 +79,7 @@ pub(crate) struct ClusterCopy {
     pub(crate) is_replica: bool,
     fingerprint: Option<String>,
     witness: Option<Witness>,
+    wraps: BTreeSet<WrapName>,
     /// The newest commit that was seen in a replica before `reading` began.
     pub(crate) expected_head: Option<Head>,
     /// Asks its task for another reading.
@@ -151,7 +156,8 @@ impl Fleet {
         let found = self.found.borrow();
         let line = |copies| self.line_of(copies, now_ms);
         let mut lines = Vec::from_iter(found.clusters.values().map(line));
-        let mut failures = [self.missing(&found), self.keys.unusable.clone()].concat();
+        let mut failures =
+            [self.missing(&found), self.unused_keys(&found), self.keys.unusable.clone()].concat();
         for (address, search) in &found.searches {
             match search {
                 Some(own) => failures.extend(own.iter().cloned()),
@@ -183,7 +189,7 @@ impl Fleet {
 
     /// The clusters that a recovery sheet places below an address, but that are not there.
     fn missing(&self, found: &Found) -> Vec<Failure> {
-        let present = std::collections::BTreeSet::from_iter(
+        let present = BTreeSet::from_iter(
             found.copies().map(|copy| (copy.location.address(), copy.fingerprint.as_deref())),
         );
         let missing = self.keys.sheets().filter(|sheet| {
@@ -202,11 +208,28 @@ impl Fleet {
         let failures = missing.map(|sheet| Failure {
             address: sheet.address.clone(),
             reason: format!(
-                "the cluster of the recovery sheet {} is not there",
+                "the cluster of the recovery sheet {} is not there. {VANISHED}",
                 sheet.path.display()
             ),
         });
         failures.collect()
+    }
+
+    /// The key files that open no cluster. While a place or a cluster is unread, they may be its.
+    fn unused_keys(&self, found: &Found) -> Vec<Failure> {
+        let is_known = found.searches.values().all(|own| own.as_ref().is_some_and(Vec::is_empty))
+            && found.copies().all(|copy| copy.witness.is_some());
+        if !is_known {
+            return Vec::new();
+        }
+        let unused = self.keys.unused(found.copies().flat_map(|copy| &copy.wraps)).into_iter();
+        Vec::from_iter(unused.map(|path| Failure {
+            address: path.display().to_string(),
+            reason: format!(
+                "this key file opens no cluster: its vault has vanished, or its address was not \
+                 given. {VANISHED}"
+            ),
+        }))
     }
 
     async fn keep_searching(self: Arc<Fleet>, source: Source) {
@@ -249,6 +272,7 @@ impl Fleet {
                     is_replica: false,
                     fingerprint: None,
                     witness: None,
+                    wraps: BTreeSet::new(),
                     expected_head: None,
                     wake: Arc::default(),
                     reading: None,
@@ -312,6 +336,9 @@ impl Fleet {
         }
         vault.cluster_name().clone_into(&mut copy.name);
         (copy.fingerprint, copy.witness) = (Some(vault.fingerprint()), Some(vault.witness()));
+        let wraps = vault.head().seeds.iter().flat_map(|seed| &seed.wraps);
+        let names = wraps.map(|it| [&it.provider_kind, &it.provider_name, &it.key_id]);
+        copy.wraps.extend(names.map(|name| name.map(String::clone)));
         Ok(Reading::check(&vault, store.clone(), now_ms, self.timings.max_age).await)
     }
 }

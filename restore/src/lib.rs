@@ -38,4 +38,4 @@ pub use support::origin::Origin;
 pub use support::{note, spool, text};
 #[doc(hidden)]
 pub use verify::promise;
-pub use verify::{drill, evidence, readiness};
+pub use verify::{accepted, drill, evidence, readiness};

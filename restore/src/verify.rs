@@ -1,8 +1,10 @@
 //! Says whether a restore would work: [`drill`] tries one in a sandbox, and [`readiness`] judges by
 //! what the vault records.
 
+pub mod accepted;
 pub mod drill;
 pub mod evidence;
 #[doc(hidden)]
+mod objections;
 pub mod promise;
 pub mod readiness;

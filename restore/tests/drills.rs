@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use holdfast_core::buckets::{LEASE, MEMBERS};
 use holdfast_peers::{any_etcd, program};
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::check::{SnapshotCheck, check_snapshot, faults_line};
 use holdfast_restore::drill::{
     DrillLog, DrillReport, DrillRequest, DrillResult, History, Level, Period, Recorded, drill,
@@ -13,6 +14,7 @@ use holdfast_restore::drill::{
 };
 use holdfast_restore::fetch::candidate;
 use holdfast_restore::readiness::Findings;
+use holdfast_restore::select::Selected;
 use holdfast_vault::agents;
 use holdfast_vault::format::SeedId;
 use holdfast_vault::proto::{self, ObjectKind, SeedKind};
@@ -60,7 +62,8 @@ impl Fixture {
     }
 
     async fn drill(&self, vault: &mut Vault, number: u64, server: &Path) -> DrillReport {
-        let report = drill(vault, &self.request(number, server)).await.unwrap();
+        let report =
+            Outcome::new(false).take(drill(vault, &self.request(number, server)).await.unwrap());
         let left = fs::read_dir(self.root.path().join("sandboxes")).unwrap().count();
         assert_eq!(left, 0, "sandboxes are removed after a drill");
         report
@@ -96,7 +99,7 @@ async fn sound_snapshot_passes_a_drill_on_every_etcd_version() {
     for version in ["3.5", "3.6", "3.7"] {
         let server = program("etcd", version);
         let request = fixture.request(fixture.number, &server);
-        let report = drill(&mut fixture.vault, &request).await.unwrap();
+        let report = Outcome::new(false).take(drill(&mut fixture.vault, &request).await.unwrap());
         assert!(report.passed(), "{report}");
         assert_eq!(report.level, Some(Level::L6), "{report}");
         assert!(report.sampled > 10 && report.recovery_ms.is_some(), "{report}");
@@ -149,7 +152,7 @@ async fn damaged_object_fails_at_l1_and_missing_object_at_l0() {
     flipped[400] ^= 1;
     fs::write(&segments[0], flipped).unwrap();
     let request = fixture.request(number, &server);
-    let report = drill(&mut fixture.vault, &request).await.unwrap();
+    let report = Outcome::new(false).take(drill(&mut fixture.vault, &request).await.unwrap());
     let failure = report.failure.clone().unwrap();
     assert_eq!((failure.level, report.level), (Level::L1, Some(Level::L0)), "{report}");
     assert!(
@@ -158,13 +161,13 @@ async fn damaged_object_fails_at_l1_and_missing_object_at_l0() {
     );
 
     fs::remove_file(&segments[0]).unwrap();
-    let report = drill(&mut fixture.vault, &request).await.unwrap();
+    let report = Outcome::new(false).take(drill(&mut fixture.vault, &request).await.unwrap());
     let failure = report.failure.clone().unwrap();
     assert_eq!((failure.level, report.level), (Level::L0, None), "{report}");
     assert!(report.to_string().contains("FAILED: level L0 failed"), "{report}");
 
     fs::write(&segments[0], whole).unwrap();
-    let report = drill(&mut fixture.vault, &request).await.unwrap();
+    let report = Outcome::new(false).take(drill(&mut fixture.vault, &request).await.unwrap());
     assert!(report.passed(), "repaired: {report}");
 }
 
@@ -184,7 +187,7 @@ async fn missing_data_key_fails_at_l2() {
         // Without the index seed the vault cannot be opened at all.
         if let Ok(mut vault) = reopen(&fixture.root.path().join("vault")).await {
             let request = fixture.request(fixture.number, &server);
-            let report = drill(&mut vault, &request).await.unwrap();
+            let report = Outcome::new(false).take(drill(&mut vault, &request).await.unwrap());
             let failure = report.failure.clone().expect("nothing opens it");
             assert_eq!(failure.level, Level::L2, "{report}");
             assert!(failure.reason.contains("data key"), "{report}");
@@ -305,9 +308,7 @@ async fn a_failed_drill_without_a_report_stays_known_after_the_next_one_has_pass
     let mut findings = proto::Status { agent: 7, observations, ..proto::Status::default() };
     agents::write(vault.access(), &findings).await.unwrap();
     assert_eq!(summary(&vault).await, "1 failed");
-    drill(&mut vault, &fixture.request(fixture.number, &program("etcd", any_etcd())))
-        .await
-        .unwrap();
+    fixture.drill(&mut vault, fixture.number, &program("etcd", any_etcd())).await;
     assert!(stored_reports(&vault).await[0].is_first);
     // The fixture's snapshot is years old.
     assert_eq!(summary(&vault).await, "1 passed in part, 1 failed");
@@ -337,6 +338,7 @@ async fn a_drill_records_the_age_of_its_data() {
         let report = fixture.drill(&mut vault, number, &server).await;
         assert!(report.passed(), "{report}");
         assert_eq!(report.to_string().contains("BUT the restored data is overdue"), is_overdue);
+        assert_eq!(report.overdue().is_some(), is_overdue);
         let page = page(&report, &History::read(&vault).await);
         assert_eq!(page.contains("the restored data was overdue"), is_overdue, "{page}");
 
@@ -350,9 +352,10 @@ async fn a_drill_records_the_age_of_its_data() {
         assert_eq!(listed["is_data_age_estimated"], false);
 
         let mut earlier = fixture.request(number, &server);
-        earlier.selected.trim_to = Some(vault.snapshots()[0].revision - 1);
+        let trim_to = Some(vault.snapshots()[0].revision - 1);
+        earlier.selected = earlier.selected.map(|selected| Selected { trim_to, ..selected });
         earlier.is_of_older_state = true;
-        let report = drill(&mut vault, &earlier).await.unwrap();
+        let report = Outcome::new(false).take(drill(&mut vault, &earlier).await.unwrap());
         let says_overdue = report.to_string().contains("BUT the restored data is overdue");
         assert!(report.passed() && says_overdue == is_overdue, "{report}");
     }

@@ -9,6 +9,7 @@ use aes_gcm::aead::{Aead, Payload};
 use aes_gcm::{Aes256Gcm, KeyInit};
 use hkdf::Hkdf;
 use holdfast_peers::{any_etcd, program};
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::drill::{DrillRequest, Level, drill};
 use holdfast_restore::plan::BumpChoice;
 use holdfast_restore::select::Selector;
@@ -215,7 +216,7 @@ async fn invalid_zstd_frame_fails_drill_and_restore_without_leftovers() {
     let sandboxes = root.path().join("sandboxes");
     fs::create_dir(&sandboxes).unwrap();
     let request = DrillRequest::new(number, program("etcd", any_etcd()), &sandboxes);
-    let report = drill(&mut vault, &request).await.unwrap();
+    let report = Outcome::new(false).take(drill(&mut vault, &request).await.unwrap());
     let failure = report.failure.clone().expect("the frame does not decompress");
     assert_eq!(failure.level, Level::L2, "{report}");
     for part in [object, "frame 0", "decompress"] {

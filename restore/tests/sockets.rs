@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use holdfast_api::client::{Client, ClientConfig};
 use holdfast_peers::{any_etcd, holdfast, program};
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::drill::{DrillRequest, drill};
 use holdfast_restore::server::ServerProgram;
 
@@ -129,7 +130,7 @@ async fn drill_server_listens_only_on_sockets_in_its_sandbox() {
         })
         .await;
         over.store(true, Ordering::Relaxed);
-        let report = report.unwrap();
+        let report = Outcome::new(false).take(report.unwrap());
         assert!(report.passed(), "{folder}: {report}");
         seen.append(&mut watcher.join().unwrap());
         let sockets = ["client.sock", "peer.sock"].map(str::to_owned);

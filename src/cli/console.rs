@@ -86,7 +86,7 @@ pub(crate) fn run(arguments: &ConsoleArguments, outcome: &Outcome) -> anyhow::Re
     let result = runtime.block_on(async {
         let server =
             Server::bind_behind(arguments.listen()?, arguments.external_url.clone()).await?;
-        let (settings, backups) = (arguments.settings()?, arguments.backups().await?);
+        let (settings, backups) = (arguments.settings()?, arguments.backups(outcome).await?);
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
         match &arguments.token_file {
@@ -159,9 +159,9 @@ impl ConsoleArguments {
         })
     }
 
-    async fn backups(&self) -> anyhow::Result<Backups> {
+    async fn backups(&self, outcome: &Outcome) -> anyhow::Result<Backups> {
         let Some(path) = &self.file else {
-            return Ok(Backups::Fleet(self.sources.start(Some(self.refresh))?));
+            return Ok(Backups::Fleet(self.sources.start(Some(self.refresh), outcome)?));
         };
         let imported = import(path, &std::env::temp_dir()).await?.legacy();
         let summary = input::summary(path, &imported);

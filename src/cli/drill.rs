@@ -2,35 +2,40 @@
 
 use super::access::VaultPlace;
 use super::contract::Output;
+use super::document::Document;
 use super::input::{Backup, InputArguments};
-use super::output::takes_stdout;
+use super::output::{self, takes_stdout};
 use super::point::PointArguments;
 use super::progress::Progress;
-use super::runtime;
-use super::vault::check::{record, tell_agent};
-use crate::cli::legacy::ExitCode;
+use super::vault::check::{is_hiding, record, tell_agent};
+use super::{consent, now_ms, runtime};
 use anyhow::{Context, ensure};
 use clap::Args;
 use holdfast_agent::config::Config;
 use holdfast_agent::daemon::socket::notify_of_findings;
 use holdfast_agent::vaults::damage;
-use holdfast_policies::outcome::Outcome;
+use holdfast_policies::health::{Check, Observation, Subject};
+use holdfast_policies::outcome::{Caveat, Kind, Outcome};
 use holdfast_restore::drill::{
-    DrillRequest, History, KubernetesOptions, NO_CHECKSUM, Recorded, drill, page, page_of_error,
+    DrillReport, DrillRequest, History, KubernetesOptions, NO_CHECKSUM, Recorded, drill, page,
+    page_of_error,
 };
-use holdfast_restore::note::{Note, NoteKind};
 use holdfast_restore::point::{self, Points};
+use holdfast_restore::readiness::Findings;
 use holdfast_restore::server::ServerProgram;
 use holdfast_vault::Vault;
 use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::ownership::create_private_folders;
-use std::io::Read;
+use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Arguments of `holdfast drill`.
 #[derive(Args)]
+#[command(
+    after_help = "Exit code 0: the drill has passed, and nothing was found lacking. 1: otherwise."
+)]
 pub(crate) struct DrillArguments {
     #[command(flatten)]
     backup: InputArguments,
@@ -62,6 +67,10 @@ pub(crate) struct DrillArguments {
     /// first answer
     #[arg(long, value_name = "DURATION", default_value = "300s", value_parser = super::duration_or_number::<1>)]
     boot_deadline: Duration,
+    /// Greatest allowed age of the newest data, such as 8d [default: from the agent's schedule, or
+    /// 25h if that is unknown]
+    #[arg(long, value_name = "DURATION", value_parser = holdfast_policies::duration::parse)]
+    max_age: Option<Duration>,
     /// Do not write the report into the vault (for read-only access)
     #[arg(long)]
     no_record: bool,
@@ -89,7 +98,9 @@ impl DrillArguments {
 /// Writes the page of `--report`, but over no other kind of file.
 pub(super) fn write_page(file: &Path, page: &str) -> anyhow::Result<()> {
     if takes_stdout(file)? {
-        print!("{page}");
+        let mut out = output::data();
+        // A failure is recorded, and decides the exit code.
+        let _ = out.write_all(page.as_bytes()).and_then(|()| out.flush());
         return Ok(());
     }
     ensure!(
@@ -134,26 +145,25 @@ pub(super) fn default_directory(config: Option<&Config>) -> PathBuf {
     directory
 }
 
-pub(crate) fn run(arguments: &DrillArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &DrillArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     // If this process is killed, the page of an earlier drill must not stand for this one.
     if let Some(file) = &arguments.report
         && !takes_stdout(file)?
     {
-        write_page(file, &page_of_error("It has begun and has not ended.", super::now_ms()))?;
+        write_page(file, &page_of_error("It has begun and has not ended.", now_ms()))?;
     }
     let runtime = runtime()?;
-    let result = runtime.block_on(prove_unless_stopped(arguments));
+    let result = runtime.block_on(prove_unless_stopped(arguments, outcome));
     // Nothing that a stopped drill still computes is of use.
     runtime.shutdown_background();
-    result.or_else(|error| {
+    result.inspect_err(|error| {
         // The drill's error is the one to tell.
-        let _ = arguments.write_page(&page_of_error(&super::describe(&error), super::now_ms()));
-        match error.downcast_ref() {
-            // Exit code 1 would say that the backup has failed its drill.
-            Some(Stopped(signal)) => {
-                Ok(holdfast_server::run::end_by_signal(signal.as_raw_value()).into())
-            }
-            None => Err(error),
+        let _ = arguments.write_page(&page_of_error(&super::describe(error), now_ms()));
+        // Exit code 1 would say that the backup has failed its drill.
+        if let Some(Stopped(signal)) = error.downcast_ref() {
+            consent::show(outcome);
+            output::release();
+            std::process::exit(holdfast_server::run::end_by_signal(signal.as_raw_value()).into());
         }
     })
 }
@@ -168,23 +178,24 @@ impl std::fmt::Display for Stopped {
 }
 
 /// Dropping a drill removes its sandbox, which holds the database unencrypted.
-async fn prove_unless_stopped(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
+async fn prove_unless_stopped(
+    arguments: &DrillArguments,
+    outcome: &Outcome,
+) -> anyhow::Result<Document> {
     let (mut interrupt, mut terminate) =
         (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let signal = tokio::select! {
-        result = Box::pin(prove(arguments)) => return result,
+        result = Box::pin(prove(arguments, outcome)) => return result,
         _ = interrupt.recv() => SignalKind::interrupt(),
         _ = terminate.recv() => SignalKind::terminate(),
     };
     Err(anyhow::Error::msg(Stopped(signal)))
 }
 
-async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
+async fn prove(arguments: &DrillArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let imports = arguments.directory.clone().unwrap_or_else(std::env::temp_dir);
-    let Backup { mut vault, place, has_checksum } = arguments
-        .backup
-        .open_for_drill(&arguments.which, &imports, crate::cli::legacy::outcome())
-        .await?;
+    let Backup { mut vault, place, has_checksum } =
+        arguments.backup.open_for_drill(&arguments.which, &imports, outcome).await?;
     let config = place.as_ref().and_then(|place| place.config.as_ref());
     let parent = arguments.directory.clone().unwrap_or_else(|| default_directory(config));
     let agent = config.map(|config| config.state_directory.clone());
@@ -193,19 +204,22 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         None => false,
     };
     let is_present = place.as_ref().is_some_and(|place| !place.is_past());
-    let (selected, is_hiding) = tokio::join!(
+    let (selected, hidden) = tokio::join!(
         arguments.which.select(vault.chain()),
         VaultPlace::hidden(&vault, LogSearch::Whole)
     );
-    let is_hiding = !is_hiding.caveats().is_empty(); // legacy: it printed them, and those of `selected`
+    let is_hiding = is_hiding(&hidden);
+    outcome.take(hidden.answered_by(&arguments.which.answers()));
     let records_damage = !arguments.no_record && is_present;
     let is_recorded = records_damage && !is_replica;
     let newest = vault.chain().catalogue().latest().map(|newest| newest.number);
     let wanted = newest.filter(|_| arguments.which.is_default());
     if selected.is_err() {
-        report_damage(&mut vault, wanted, agent.as_deref(), records_damage).await;
+        report_damage(&mut vault, wanted, agent.as_deref(), records_damage, outcome).await;
     }
     let selected = selected?;
+    outcome.extend(selected.caveats().to_vec());
+    consent::show(outcome);
     let is_newest = arguments.which.is_default()
         || Points::find(vault.chain()).await.is_ok_and(|points| points.is_newest(selected.peek()));
     let server = ServerProgram::named_or_bundled(arguments.server.as_deref());
@@ -216,6 +230,7 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         boot_deadline: arguments.boot_deadline,
         record: is_recorded && !is_hiding,
         is_of_older_state: !is_newest,
+        max_age: arguments.max_age,
         kubernetes: arguments.kubernetes(config),
         ..DrillRequest::new(number, server, &parent)
     };
@@ -223,37 +238,64 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         .await
         .map_or(0, |reader| reader.fetch_bytes());
     let progress = Progress::reading("Restoring", vault.store(), total);
-    let mut report = drill(&mut vault, &request).await?;
+    let mut report = outcome.take(drill(&mut vault, &request).await?);
     report
         .notes
-        .extend(is_replica.then(|| Note::remark("this store is a replica, which takes no report")));
-    report.notes.extend((!has_checksum).then(|| Note::new(NoteKind::NoChecksum, NO_CHECKSUM)));
+        .extend(is_replica.then(|| "this store is a replica, which takes no report".into()));
+    report.notes.extend((!has_checksum).then(|| NO_CHECKSUM.to_owned()));
+    report.lacks_checksum = !has_checksum;
     drop(progress);
     if is_recorded && !matches!(report.recorded, Recorded::InCommit(_)) {
-        record(&vault, &[], report.observations(&request, vault.chain())).await;
+        record(&vault, &[], report.observations(&request, vault.chain()), outcome).await;
     }
     if !report.passed() {
         // An earlier snapshot and the log stand in for a broken one.
         let suspect = damage::suspected_by(&report).or(wanted.filter(|newest| *newest != number));
-        report_damage(&mut vault, suspect, agent.as_deref(), records_damage).await;
+        report_damage(&mut vault, suspect, agent.as_deref(), records_damage, outcome).await;
     }
     if let (Some(directory), Recorded::InCommit(_)) = (agent, &report.recorded) {
         // Without this, the agent notices the report a little later.
         notify_of_findings(&directory).await;
     }
-    match arguments.output {
-        Output::Json => {
-            let mut fields = serde_json::to_value(&report)?;
-            fields["cluster_name"] = vault.cluster_name().into();
-            crate::cli::legacy::set(fields);
+    // A drill of a chosen state, or of a file, says nothing about the backups as a whole.
+    if is_present && (arguments.which.is_default() || arguments.which.is_latest()) {
+        outcome.extend(report.overdue());
+        if report.passed() {
+            outcome.extend(Findings::losses(&vault, now_ms()).await);
         }
+    }
+    present(arguments, &vault, report, outcome).await
+}
+
+/// Prints the report, and writes its page.
+async fn present(
+    arguments: &DrillArguments,
+    vault: &Vault,
+    mut report: DrillReport,
+    outcome: &Outcome,
+) -> anyhow::Result<Document> {
+    let mut objections = outcome.caveats();
+    objections.retain(|caveat| !caveat.is_note());
+    match arguments.output {
+        Output::Json => {}
         Output::Table if vault.cluster_name().is_empty() => outln!("{report}"),
         Output::Table => outln!("{report}\n  cluster {}", vault.cluster_name()),
     }
-    if arguments.report.is_some() {
-        arguments.write_page(&page(&report, &History::read(&vault).await))?;
+    outcome.extend_shown(report.notes.iter().map(|note| Caveat::new(Kind::NotCovered, note)));
+    outcome.extend_shown(report.failure.iter().map(|it| Caveat::new(Kind::CheckFailed, it)));
+    if let Recorded::Failed(_) = report.recorded {
+        outcome.extend_shown([Caveat::new(Kind::NotRecorded, &report.recorded)]);
     }
-    Ok(if report.passed() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    if arguments.report.is_some() {
+        let mut history = History::read(vault).await;
+        let failed = |it: &Caveat| Observation::failed(Check::Stores, Subject::Cluster, it.text());
+        history.observations.extend(objections.iter().map(failed));
+        arguments.write_page(&page(&report, &history))?;
+    }
+    report.notes.extend(objections.iter().map(Caveat::line));
+    let mut fields = serde_json::to_value(&report)?;
+    fields["cluster_name"] = vault.cluster_name().into();
+    Ok(Document::object(fields))
 }
 
 /// Tells the agents of damage in `snapshot` and in the log of the newest state. The drill's
@@ -263,6 +305,7 @@ async fn report_damage(
     snapshot: Option<u64>,
     state: Option<&Path>,
     is_recorded: bool,
+    outcome: &Outcome,
 ) {
     if state.is_none() && !is_recorded {
         return;
@@ -278,9 +321,7 @@ async fn report_damage(
         damaged.extend(damage::of_log(vault.chain(), &points.restorable.log));
     }
     if is_recorded {
-        record(vault, &damaged, Vec::from_iter(searched)).await;
+        record(vault, &damaged, Vec::from_iter(searched), outcome).await;
     }
-    if let Err(error) = tell_agent(state, &damaged).await {
-        errln!("Warning: {error:#}");
-    }
+    tell_agent(state, &damaged, outcome).await;
 }

@@ -2,13 +2,13 @@
 
 use super::access::VaultArguments;
 use super::contract::Output;
+use super::document::Document;
 use super::drill::write_page;
 use super::kube::parse_since;
 use super::table::Table;
 use super::{now_ms, runtime};
-use crate::cli::legacy::ExitCode;
 use clap::Args;
-use holdfast_policies::outcome::Outcome;
+use holdfast_policies::outcome::{Kind, Outcome};
 use holdfast_restore::drill::{AgedAudit, DayResult, DrillLog, Period, page_of_aged_period};
 use holdfast_restore::text;
 use std::path::PathBuf;
@@ -38,25 +38,21 @@ pub(crate) struct DrillsArguments {
     vault: VaultArguments,
 }
 
-pub(crate) fn run(arguments: &DrillsArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &DrillsArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let period = Period::covering(arguments.since, arguments.until.unwrap_or(i64::MAX), now_ms())?;
     let audit = runtime()?.block_on(async {
-        let vault = arguments
-            .vault
-            .resolve(crate::cli::legacy::outcome())?
-            .open(crate::cli::legacy::outcome())
-            .await?;
+        let vault = arguments.vault.resolve(outcome)?.open(outcome).await?;
         let log = DrillLog::read(&vault, DrillLog::default()).await?;
         anyhow::Ok(log.aged_audit(period, arguments.max_age))
     })?;
     if let Some(file) = &arguments.report {
         write_page(file, &page_of_aged_period(&audit))?;
     }
-    match arguments.output {
-        Output::Json => crate::cli::legacy::set(serde_json::to_value(&audit)?),
-        Output::Table => print(&audit),
+    if arguments.output == Output::Table {
+        print(&audit);
     }
-    Ok(ExitCode::SUCCESS)
+    audit.notes.iter().for_each(|note| outcome.add(Kind::NotCovered, note));
+    Ok(Document::object(serde_json::to_value(&audit)?))
 }
 
 fn print(audit: &AgedAudit) {
@@ -66,7 +62,6 @@ fn print(audit: &AgedAudit) {
     outln!("Days: {}", audit.days_summary());
     audit.recovery_summary().iter().for_each(|times| outln!("Recovery time: {times}"));
     audit.age_summary().iter().for_each(|ages| outln!("Age of data: {ages}"));
-    audit.notes.iter().for_each(|note| outln!("Note: {note}"));
 }
 
 /// The drills and the gaps between them, oldest first.

@@ -3,13 +3,15 @@
 pub(super) mod sources;
 
 use super::contract::Output;
+use super::document::Document;
+use super::output::Stream;
 use super::status::problems_as_json;
 use super::table::Table;
 use super::{now_ms, runtime};
-use crate::cli::legacy::ExitCode;
 use clap::Args;
 use holdfast_fleet::{Fleet, Line, State, headline};
-use holdfast_policies::health::Outcome;
+use holdfast_policies::health;
+use holdfast_policies::outcome::{Caveat, Kind, Outcome};
 use holdfast_restore::drill::DrillResult;
 use holdfast_restore::readiness::verdict_name;
 use holdfast_restore::text;
@@ -35,27 +37,23 @@ pub(crate) struct FleetArguments {
     output: Output,
 }
 
-pub(crate) fn run(
-    arguments: &FleetArguments,
-    outcome: &holdfast_policies::outcome::Outcome,
-) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &FleetArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let runtime = runtime()?;
     let result = runtime.block_on(async {
-        let fleet = arguments.sources.start(None)?;
+        let fleet = arguments.sources.start(None, outcome)?;
         match arguments.output {
             Output::Table => print_as_read(&fleet).await,
             Output::Json => while !fleet.wait(PAUSE).await {},
         }
         let lines = fleet.lines(now_ms());
-        let is_ok = lines.iter().all(|line| line.state.is_ok());
-        match arguments.output {
-            Output::Table => outln!("{}.", headline(&lines)),
-            Output::Json => {
-                let clusters = Vec::from_iter(lines.iter().map(as_json));
-                crate::cli::legacy::set(json!({"ok": is_ok, "clusters": clusters}));
-            }
+        if arguments.output == Output::Table {
+            outln!("{}.", headline(&lines));
         }
-        Ok(if is_ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        for line in lines.iter().filter(|line| !line.state.is_ok()) {
+            let text = format!("{}: {}", line.name, line.cause());
+            outcome.extend_shown([Caveat::new(Kind::CheckFailed, text)]);
+        }
+        Ok(Document::object(json!({"clusters": Vec::from_iter(lines.iter().map(as_json))})))
     });
     // A thread may still wait for a file server.
     runtime.shutdown_background();
@@ -101,7 +99,7 @@ fn print_table(lines: &[Line], now_ms: i64) {
         }
         table.add_row(row);
     }
-    println!("{table}");
+    Stream::for_people().line(&table.to_string());
     causes.iter().for_each(|cause| outln!("{cause}"));
 }
 
@@ -128,7 +126,7 @@ fn as_json(line: &Line) -> Value {
         "address": line.address,
         "verdict": verdict_name(line.verdict.outcome()),
         "ok": line.state.is_ok(),
-        "recoverable": was_read.then(|| line.verdict.recoverable != Outcome::Failed),
+        "recoverable": was_read.then(|| line.verdict.recoverable != health::Outcome::Failed),
         "error": (!was_read).then_some(&line.error),
         "problems": problems_as_json(&line.verdict),
         "care": line.care().as_ref().map(super::care::as_json),

@@ -254,6 +254,7 @@ async fn prove(config: &Config, vault: &mut Vault) -> anyhow::Result<()> {
     let kubernetes = super::drill::configured(Some(config));
     let report =
         drill(vault, &DrillRequest { selected, record: true, kubernetes, ..request }).await?;
+    let report = crate::cli::legacy::outcome().take(report);
     outln!("{report}");
     ensure!(report.passed(), "the snapshot does not restore");
     Ok(())

@@ -4,13 +4,17 @@
 
 mod policy;
 
-use super::access::VaultArguments;
+use super::access::{VaultArguments, VaultPlace};
 use super::contract::Output;
+use super::document::Document;
+use super::output::Stream;
 use super::progress::Progress;
 use super::{care, intervals, now_ms, replicas, runtime, terminal};
-use clap::Args;
+use anyhow::ensure;
+use clap::{Args, ValueEnum};
 use futures::future::join_all;
 use holdfast_policies::clocks::RESTORE_FUTURE_MS;
+use holdfast_restore::accepted::Accepted;
 use holdfast_restore::control_plane::coverage::Coverage;
 use holdfast_restore::readiness::{Findings, Holdings, StorePoint, verdict_name};
 use holdfast_restore::{evidence, text};
@@ -19,10 +23,10 @@ use holdfast_vault::locks::WeakestLock;
 use holdfast_vault::nodes::Nodes;
 use holdfast_vault::{Vault, agents};
 
-use crate::cli::legacy::ExitCode;
 use holdfast_agent::config::VaultConfig;
 use holdfast_policies::duration::millis;
-use holdfast_policies::health::{Check, Outcome, Verdict};
+use holdfast_policies::health::{self, Check, Verdict};
+use holdfast_policies::outcome::{Caveat, Failure, Kind, Outcome};
 use holdfast_vault::locks::lock_margin_ms;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -47,74 +51,114 @@ pub(crate) struct StatusArguments {
     /// schedule, or 25h if that is unknown]
     #[arg(long, value_name = "DURATION", value_parser = holdfast_policies::duration::parse)]
     max_age: Option<Duration>,
+    /// Record in the vault that this needs no attention; can be repeated
+    #[arg(long, value_enum, value_name = "WHAT")]
+    accept: Vec<Acceptable>,
     /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
 
-pub(crate) fn run(
-    arguments: &StatusArguments,
-    outcome: &holdfast_policies::outcome::Outcome,
-) -> anyhow::Result<ExitCode> {
+/// What `--accept` takes.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Acceptable {
+    /// The present holes in the revision log's window cannot be repaired
+    Holes,
+    /// The API server's encryption keys are kept outside of the vault
+    KeysElsewhere,
+}
+
+pub(crate) fn run(arguments: &StatusArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     runtime()?.block_on(async {
-        let place = arguments.vault.resolve(crate::cli::legacy::outcome())?;
-        let mut replicas = replicas::of(&place)?;
-        let vault = place.open(crate::cli::legacy::outcome()).await?;
-        // Agents copy no fallback chain.
-        replicas.retain(|_| vault.relief_of().is_none());
+        let place = arguments.vault.resolve(outcome)?;
+        let vault = place.open(outcome).await?;
         place.report_damage(&vault);
-        let now = now_ms();
-        let progress = Progress::reading("Checking", vault.store(), 0);
-        let in_replica = async |replica| {
-            let look = async |copy: &Vault| {
-                let records = agents::read(copy.access()).await?;
-                if let Some(error) = records.iter().find_map(|record| record.content.as_ref().err())
-                {
-                    anyhow::bail!("cannot read what checks have found in it: {error}");
-                }
-                place.report_damage(copy);
-                copy.chain().damage().adopt_findings(evidence::suspects(copy.chain(), &records));
-                Ok((Holdings::of(copy.chain()).await?, copy.old_key_problem().await))
-            };
-            let read = replicas::read(&vault, replica, look).await;
-            let address = replica.address.to_string();
-            let old_key = read.as_ref().ok().and_then(|(_, old_key)| old_key.as_ref());
-            let old_key = old_key.map(|problem| format!("in {address}, {problem}"));
-            (StorePoint { address, holdings: read.map(|(holdings, _)| holdings) }, old_key)
-        };
-        let ((mut findings, nodes), others) = tokio::join!(
-            Findings::gather_with_nodes(&vault, now),
-            join_all(replicas.iter().map(in_replica))
-        );
-        for (replica, old_key_problem) in others {
-            findings.stores.push(replica);
-            findings.add_old_key_problem(old_key_problem);
+        if !arguments.accept.is_empty() {
+            accept(&arguments.accept, &place, &vault, outcome).await?;
         }
-        findings.lock_margins_ms = place
-            .configured
-            .as_ref()
-            .filter(|_| !place.is_past())
-            .map(lock_margins_ms)
-            .unwrap_or_default();
-        drop(progress);
-        let verdict = findings.verdict(now, arguments.max_age);
-        match arguments.output {
-            Output::Json => {
-                let mut report = as_json(&vault, &findings, &verdict, now);
-                report["policy"] = policy::as_json(&vault, &nodes);
-                let shortfalls = findings.shortfalls(now, arguments.max_age).into_iter();
-                report["shortfalls"] =
-                    shortfalls.map(|(kind, text)| json!({"kind": kind, "text": text})).collect();
-                crate::cli::legacy::set(report);
-            }
-            Output::Table => print!("{}", screen(&vault, &findings, &nodes, &verdict, now)),
+        let (now, max_age) = (now_ms(), arguments.max_age);
+        let (mut findings, nodes) = gather(&place, &vault, now).await?;
+        let of_opening = outcome.caveats().into_iter();
+        findings.objections.splice(..0, of_opening.filter_map(as_objection));
+        let verdict = findings.verdict(now, max_age);
+        outcome.extend_shown(findings.caveats(now, max_age));
+        let notes = findings.notes(&verdict).into_iter();
+        outcome.extend_shown(notes.map(|note| Caveat::new(Kind::NotCovered, note)));
+        if arguments.output == Output::Table {
+            Stream::for_people().line(screen(&vault, &findings, &nodes, &verdict, now).trim_end());
         }
-        Ok(if is_ok(&findings, &verdict, now) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        let mut report = as_json(&vault, &findings, &verdict, now);
+        report["policy"] = policy::as_json(&vault, &nodes);
+        let shortfalls = findings.shortfalls(now, max_age).into_iter();
+        report["shortfalls"] =
+            shortfalls.map(|(kind, text)| json!({"kind": kind, "text": text})).collect();
+        Ok(Document::object(report))
     })
 }
 
-fn is_ok(findings: &Findings, verdict: &Verdict, now: i64) -> bool {
-    verdict.outcome() != Outcome::Failed && !findings.care(now).is_some_and(|care| care.is_urgent())
+/// A caveat from opening the vault that must be among the problems. A rollback is harmless for a
+/// list of what the store holds, but not for a recovery.
+fn as_objection(caveat: Caveat) -> Option<Caveat> {
+    match caveat.kind() {
+        Kind::RolledBack => Some(Caveat::new(Kind::RolledBack, caveat.text())),
+        _ => (!caveat.is_note()).then_some(caveat),
+    }
+}
+
+/// Looks into the vault and its replicas.
+async fn gather(place: &VaultPlace, vault: &Vault, now: i64) -> anyhow::Result<(Findings, Nodes)> {
+    let mut replicas = replicas::of(place)?;
+    // Agents copy no fallback chain.
+    replicas.retain(|_| vault.relief_of().is_none());
+    let _progress = Progress::reading("Checking", vault.store(), 0);
+    let in_replica = async |replica| {
+        let look = async |copy: &Vault| {
+            let records = agents::read(copy.access()).await?;
+            if let Some(error) = records.iter().find_map(|record| record.content.as_ref().err()) {
+                anyhow::bail!("cannot read what checks have found in it: {error}");
+            }
+            place.report_damage(copy);
+            copy.chain().damage().adopt_findings(evidence::suspects(copy.chain(), &records));
+            Ok((Holdings::of(copy.chain()).await?, copy.old_key_problem().await))
+        };
+        let read = replicas::read(vault, replica, look).await;
+        let address = replica.address.to_string();
+        let old_key = read.as_ref().ok().and_then(|(_, old_key)| old_key.as_ref());
+        let old_key = old_key.map(|problem| format!("in {address}, {problem}"));
+        (StorePoint { address, holdings: read.map(|(holdings, _)| holdings) }, old_key)
+    };
+    let ((mut findings, nodes), others) = tokio::join!(
+        Findings::gather_with_nodes(vault, now),
+        join_all(replicas.iter().map(in_replica))
+    );
+    for (replica, old_key_problem) in others {
+        findings.stores.push(replica);
+        findings.add_old_key_problem(old_key_problem);
+    }
+    let configured = place.configured.as_ref().filter(|_| !place.is_past());
+    findings.lock_margins_ms = configured.map(lock_margins_ms).unwrap_or_default();
+    Ok((findings, nodes))
+}
+
+async fn accept(
+    what: &[Acceptable],
+    place: &VaultPlace,
+    vault: &Vault,
+    outcome: &Outcome,
+) -> anyhow::Result<()> {
+    ensure!(!place.is_past(), Failure::Refused.because("with --as-of a vault is only read"));
+    // This command has no --accept-partial; each caveat names its own way on.
+    let permit = outcome.permit().map_err(|refused| Failure::Refused.because(refused))?;
+    let mut accepted = Accepted::of(&agents::read(vault.access()).await?);
+    accepted.has_keys_elsewhere |= what.contains(&Acceptable::KeysElsewhere);
+    if what.contains(&Acceptable::Holes) {
+        for hole in Findings::of(vault, now_ms()).await.holes {
+            if !accepted.covers(&hole) {
+                accepted.holes.push((hole.from_ms, hole.until_ms));
+            }
+        }
+    }
+    Ok(accepted.write(vault.chain(), &permit).await?)
 }
 
 fn lock_margins_ms(vault: &VaultConfig) -> BTreeMap<String, i64> {
@@ -130,8 +174,7 @@ fn as_json(vault: &Vault, findings: &Findings, verdict: &Verdict, now: i64) -> V
         "verdict": verdict_name(verdict.outcome()),
         "notes": findings.notes(verdict),
         "broken_snapshots": verdict.broken,
-        "recoverable": verdict.recoverable != Outcome::Failed,
-        "ok": is_ok(findings, verdict, now),
+        "recoverable": verdict.recoverable != health::Outcome::Failed,
         "care": findings.care(now).as_ref().map(care::as_json),
         "problems": problems_as_json(verdict),
         "last_backup": findings.newest.as_ref().map(|newest| json!({
@@ -297,7 +340,7 @@ fn screen(
 }
 
 fn next_step(findings: &Findings, verdict: &Verdict, care: Option<&Report>) -> &'static str {
-    if verdict.failures().next().is_some() || verdict.recoverable != Outcome::Passed {
+    if verdict.failures().next().is_some() || verdict.recoverable != health::Outcome::Passed {
         "correct the problems at the top; see docs/reference/messages.md"
     } else if care.is_some_and(|care| care.needs().next().is_some()) {
         "run `holdfast doctor`"
@@ -349,8 +392,10 @@ fn summary(out: &mut Screen, findings: &Findings, verdict: &Verdict, now: i64) {
         )
     });
     let headline = match verdict.recoverable {
-        Outcome::Failed => "NOT RECOVERABLE:".to_owned(),
-        Outcome::Unknown => format!("NOT KNOWN whether a restore works, and {things} attention:"),
+        health::Outcome::Failed => "NOT RECOVERABLE:".to_owned(),
+        health::Outcome::Unknown => {
+            format!("NOT KNOWN whether a restore works, and {things} attention:")
+        }
         _ if count == 0 && !needs.is_empty() => {
             format!("RECOVERABLE: the newest snapshot is {age} old, BUT etcd needs care:")
         }
@@ -373,7 +418,7 @@ fn summary(out: &mut Screen, findings: &Findings, verdict: &Verdict, now: i64) {
     if verdict.failures().any(|found| Check::OF_ROUND.contains(&found.check)) {
         out.paragraph(0, ROUND_ADVICE);
     }
-    if !needs.is_empty() && (count > 0 || verdict.recoverable != Outcome::Passed) {
+    if !needs.is_empty() && (count > 0 || verdict.recoverable != health::Outcome::Passed) {
         out.paragraph(0, "etcd needs care:");
     }
     needs.iter().for_each(|item| out.paragraph(2, item));

@@ -115,6 +115,13 @@ async fn finds_each_cluster_and_its_keys(root: &str, variables: &[(&'static str,
         "/eu/zürich%201 good",
     ];
     assert_eq!(found, expected);
+    // A plain key file names no vault, so one that opens nothing may be that of a lost vault.
+    let unused = home.run(&["fleet", &eu, "--keys", sheets]).await;
+    assert!(!unused.succeeded, "{}", unused.out);
+    assert_eq!(unused.out.matches("opens no cluster").count(), 3, "{}", unused.out);
+    for fill in [2, 3, 5] {
+        std::fs::remove_file(format!("{sheets}/{fill}.yaml")).unwrap();
+    }
     assert_eq!(lines(&home, &[&eu, "--keys", sheets]).await, ["/eu/zürich%201 good"]);
     assert_eq!(
         lines(&home, &[&eu, "--keys", sheets, "--max-age", "1ms"]).await,
@@ -172,7 +179,8 @@ async fn add_replica(site: &Site, replica: &Site) {
 /// A fleet in this process, which searches and checks twice a second.
 fn watch(site: &Site, folder: PathBuf, refresh: Duration) -> Arc<Fleet> {
     let (mut keys, (credentials, store_number, flags)) = (Keys::default(), Default::default());
-    keys.add_path(&site.keys(), &(Arc::new(holdfast_kms::connect) as _)).unwrap();
+    let outcome = holdfast_policies::outcome::Outcome::new(false);
+    keys.add_path(&site.keys(), &(Arc::new(holdfast_kms::connect) as _), &outcome).unwrap();
     let [check, timeout] = [500, 60_000].map(Duration::from_millis);
     let timings = Timings { timeout, refresh: Some(refresh), check, max_age: None };
     let source = Source { address: Address::Local(folder), credentials, store_number, flags };

@@ -203,6 +203,18 @@ async fn a_sheet_supplies_the_address_and_its_fingerprint_is_checked() {
 }
 
 #[tokio::test]
+async fn status_and_drill_fail_with_the_sheet_of_another_vault() {
+    let (_etcd, site) = backed_up().await;
+    let other = fingerprint(&site).await.replace(|letter: char| letter.is_ascii_hexdigit(), "0");
+    let sheet = write_sheet(&site, &other);
+    let status = site.run(&["status", "--from", site.url(), "--keys", &sheet]).await;
+    assert!(!status.succeeded && !status.out.contains("nothing needs"), "{}", status.out);
+    assert!(status.out.contains("- this is not the cluster of the recovery"), "{}", status.out);
+    let drill = site.run(&["drill", "--from", site.url(), "--keys", &sheet]).await;
+    assert!(!drill.succeeded && drill.err.contains("WARNING: this is not"), "{}", drill.err);
+}
+
+#[tokio::test]
 async fn a_failure_after_a_list_of_objects_adds_no_second_document() {
     let (etcd, site) = backed_up().await;
     write(&etcd.client(), [put("/registry/namespaces/a", "k8s\0damaged", 0)]).await;

@@ -2,7 +2,7 @@
 
 use crate::config::DrillConfig;
 use crate::vaults::ConnectKms;
-use holdfast_policies::outcome::Noted;
+use holdfast_policies::outcome::{Kind, Noted, Outcome};
 use holdfast_restore::drill::{DrillReport, DrillRequest, KubernetesOptions, drill};
 use holdfast_restore::select::Selected;
 use holdfast_restore::server::ServerProgram;
@@ -57,10 +57,18 @@ impl Drill for SandboxDrill {
         request.kubernetes = config.kubernetes(self.0.clone());
         request.boot_deadline = request.boot_deadline.min(config.timeout);
         let limited = tokio::time::timeout(config.timeout, drill(vault, &request)).await;
-        match limited {
-            Ok(done) => done.map_err(|error| error.to_string()),
-            Err(_) => Err(too_long(config.timeout)),
+        let noted =
+            limited.map_err(|_| too_long(config.timeout))?.map_err(|error| error.to_string())?;
+        let outcome = Outcome::new(false);
+        let mut report = outcome.take(noted);
+        // `status` objects to Secrets without a key. As a failed drill, they would fail `/healthz`.
+        for caveat in outcome.caveats() {
+            if caveat.kind() == Kind::SandboxLeft && report.passed() {
+                return Err(caveat.text().to_owned());
+            }
+            report.notes.push(caveat.line());
         }
+        Ok(report)
     }
 }
 

@@ -11,6 +11,7 @@ use crate::report::{hooks, notes};
 use crate::vaults::damage;
 use holdfast_policies::duration::millis;
 use holdfast_policies::promise::{Found, Hole, shortfalls};
+use holdfast_restore::accepted::Accepted;
 use holdfast_restore::evidence::object_name;
 use holdfast_restore::promise::{describe, holes, log_end_ms, of_policy};
 use holdfast_vault::Vault;
@@ -88,7 +89,8 @@ impl Window {
                 found.log_end_ms = found.newest_ms;
             }
         }
-        found.holes.clone_from(&self.holes);
+        let accepted = Accepted::of(&context.shared.lock().seen.evidence.records);
+        found.holes.extend(self.holes.iter().filter(|hole| !accepted.covers(hole)).cloned());
         found.replicas = self.replica_times(context);
         let own_log = context.config.revision_log;
         let log_age_ms = own_log.filter(|_| !chain.head().log_epochs().is_empty());

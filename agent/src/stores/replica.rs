@@ -206,7 +206,8 @@ impl Replica<'_> {
 
         store.damage().report(notes::suspects(&self.context.config.state_directory, vault.chain()));
         // A store that cannot be listed fails the copy too, with a better message.
-        let findings = agents::read_in(vault.access(), &store).await.unwrap_or_default();
+        let mut findings = agents::read_in(vault.access(), &store).await.unwrap_or_default();
+        findings.retain(|record| record.agent != holdfast_restore::accepted::Accepted::ID);
         if !findings.is_empty() {
             vault.refresh().await.map_err(CopyError::from)?;
             store.damage().report(evidence::suspects(vault.chain(), &findings));

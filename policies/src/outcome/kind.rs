@@ -199,6 +199,24 @@ kinds! {
 
     /// A check has found something that needs attention.
     CheckFailed => LOSS,
+    /// A pinned snapshot cannot be restored.
+    PinLost => LOSS.stops_nothing(),
+    /// The store has lost a part of the window that the policy promises.
+    WindowHole => LOSS.stops_nothing(),
+    /// The newest data is older than the schedule allows.
+    Overdue => LOSS.stops_nothing(),
+    /// No key in the vault opens the Secrets, and none is known to be kept elsewhere.
+    SecretsLocked => DOUBT.stops_nothing(),
+    /// A drill was given a kube-apiserver, and has not started it.
+    ApiServerSkipped => DOUBT.stops_nothing(),
+    /// A drill's sandbox is still there, with the unencrypted database.
+    SandboxLeft => UNFINISHED,
+    /// A check does not apply, needs a KMS that is out of reach, or concerns what nobody promised.
+    NotCovered => note("the report says how far it has got, and no promise depends on the rest"),
+    /// The vault or this node's agent has not got the result of a check.
+    NotRecorded => note("the result is printed, and damage has a caveat of its own"),
+    /// A file in a folder of keys is no key file.
+    KeyFileSkipped => note("a YAML file that may be one fails `fleet` with a line of its own"),
 
     // `revert`, `deleted`, `log` and `kube`.
 

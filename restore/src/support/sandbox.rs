@@ -36,6 +36,8 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct Sandbox {
     path: PathBuf,
+    /// The sandboxes of killed drills that could not be removed, with the reason.
+    left: Vec<(PathBuf, io::Error)>,
     _lock: LockedFile,
 }
 
@@ -44,7 +46,7 @@ impl Sandbox {
     /// directory.
     pub(crate) fn create(parent: &Path) -> io::Result<Sandbox> {
         create_private_folders(parent)?;
-        remove_abandoned(parent)?;
+        let left = remove_abandoned(parent)?;
         let mut random = [0; 8];
         getrandom::fill(&mut random).map_err(io::Error::other)?;
         let path = fs::canonicalize(parent)?.join(format!("{PREFIX}{}", hex(&random)));
@@ -54,7 +56,7 @@ impl Sandbox {
         let lock = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
         let lock = LockedFile::exclusive(lock)?.ok_or(io::ErrorKind::WouldBlock)?;
         fs::rename(&new, path.join("lock"))?;
-        Ok(Sandbox { path, _lock: lock })
+        Ok(Sandbox { path, left, _lock: lock })
     }
 
     /// The directory.
@@ -77,9 +79,10 @@ impl Sandbox {
         fs::write(self.path.join("server.pid"), id.to_string())
     }
 
-    /// Removes the directory and returns errors.
-    pub(crate) fn remove(self) -> io::Result<()> {
-        fs::remove_dir_all(&self.path)
+    /// Removes the directory. Gives the sandboxes that stay, with the reason.
+    pub(crate) fn remove(mut self) -> Vec<(PathBuf, io::Error)> {
+        let own = fs::remove_dir_all(&self.path).err().map(|error| (self.path.clone(), error));
+        self.left.drain(..).chain(own).collect()
     }
 }
 
@@ -90,8 +93,9 @@ impl Drop for Sandbox {
     }
 }
 
-/// Removes what killed drills left in `parent`.
-fn remove_abandoned(parent: &Path) -> io::Result<()> {
+/// Removes what killed drills left in `parent`. Gives what stays.
+fn remove_abandoned(parent: &Path) -> io::Result<Vec<(PathBuf, io::Error)>> {
+    let mut left = Vec::new();
     let ours = rustix::process::geteuid().as_raw();
     for entry in fs::read_dir(parent)? {
         let entry = entry?;
@@ -105,15 +109,14 @@ fn remove_abandoned(parent: &Path) -> io::Result<()> {
         kill_server(&path);
         match fs::remove_dir_all(&path) {
             Ok(()) => {
-                tracing::warn!(path = %path.display(), "removed the sandbox of a killed drill");
+                tracing::info!(path = %path.display(), "removed the sandbox of a killed drill");
             }
-            Err(error) => {
-                let path = path.display();
-                tracing::warn!(%path, %error, "cannot remove the sandbox of a killed drill");
-            }
+            // Another drill has been faster.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => left.push((path, error)),
         }
     }
-    Ok(())
+    Ok(left)
 }
 
 fn is_abandoned(path: &Path) -> bool {
@@ -183,7 +186,17 @@ mod tests {
         let path = running.path.clone();
         drop(running);
         assert!(!path.exists());
-        next.remove().unwrap();
+        assert!(next.remove().is_empty());
+    }
+
+    #[test]
+    fn a_sandbox_that_cannot_be_removed_is_reported() {
+        let parent = tempfile::tempdir().unwrap();
+        let sandbox = Sandbox::create(parent.path()).unwrap();
+        let path = sandbox.path.clone();
+        fs::rename(&path, parent.path().join("moved")).unwrap();
+        fs::write(&path, b"").unwrap();
+        assert!(matches!(&sandbox.remove()[..], [(left, _)] if *left == path));
     }
 
     #[test]

@@ -35,7 +35,7 @@ mod report;
 mod served;
 mod unrecorded;
 
-use holdfast_policies::outcome::Noted;
+use holdfast_policies::outcome::{Caveat, Kind, Noted};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -65,7 +65,6 @@ use crate::node::control_plane::coverage::Coverage;
 use crate::node::server::{ServerError, ServerProgram, ServerVersion, version_of};
 use crate::read::select::Selected;
 use crate::read::state::StateReader;
-use crate::support::note::Note;
 use crate::support::sandbox::Sandbox;
 
 /// The member's name in the sandbox.
@@ -92,6 +91,8 @@ pub struct DrillRequest {
     pub record: bool,
     /// Whether the vault has a newer state. Then a failed drill of that one still counts.
     pub is_of_older_state: bool,
+    /// The age from which the data is overdue; `None`: as the agent's schedule says.
+    pub max_age: Option<Duration>,
     /// What it uses for Kubernetes data.
     pub kubernetes: KubernetesOptions,
 }
@@ -110,6 +111,7 @@ impl DrillRequest {
             read: ReadOptions::default(),
             record: true,
             is_of_older_state: false,
+            max_age: None,
             kubernetes: KubernetesOptions::default(),
         }
     }
@@ -168,11 +170,15 @@ pub enum DrillError {
 }
 
 /// Restores a snapshot into a sandbox, starts a server on it, compares the data, and reports.
+/// The caveats are those of the selection, and what a drill that has passed falls short of.
 ///
 /// # Errors
 /// See [`DrillError`]. A snapshot that fails is not an error: see [`DrillReport::failure`].
 #[holdfast_vault::boxed]
-pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillReport, DrillError> {
+pub async fn drill(
+    vault: &mut Vault,
+    request: &DrillRequest,
+) -> Result<Noted<DrillReport>, DrillError> {
     if vault.chain().catalogue().get(request.selected.peek().number).is_none() {
         return Err(DrillError::NoSnapshot(request.selected.peek().number));
     }
@@ -192,15 +198,20 @@ pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillRep
         began: Instant::now(),
         report: empty_report(id, request, started_ms, &version),
         age,
+        caveats: request.selected.caveats().to_vec(),
     };
     run.report.file = vault.store().is_temporary().then(|| vault.store().address().to_owned());
     if let Err(failure) = run.test_levels(vault).await? {
         tracing::error!(snapshot = request.selected.peek().number, %failure, "the drill failed");
         run.report.failure = Some(failure);
     }
-    let mut report = run.report;
-    if let Err(error) = sandbox.remove() {
-        report.notes.push(Note::remark(format!("cannot remove the sandbox: {error}")));
+    let DrillRun { mut report, mut caveats, .. } = run;
+    for (path, error) in sandbox.remove() {
+        let text = format!(
+            "cannot remove a sandbox, which may hold the database unencrypted: {error}. Delete {}",
+            path.display()
+        );
+        caveats.push(Caveat::new(Kind::SandboxLeft, text));
     }
     if report.file.is_none() {
         report.opened_by = vault.access().opened_by();
@@ -227,7 +238,7 @@ pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillRep
             Err(error) => Recorded::Failed(error),
         };
     }
-    Ok(report)
+    Ok(Noted::new(report).with(caveats))
 }
 
 /// The age of the selected state. A snapshot file does not record when it was taken.
@@ -236,8 +247,12 @@ async fn data_age(vault: &Vault, request: &DrillRequest, now_ms: i64) -> Option<
         return None;
     }
     let newest_ms = vault.chain().catalogue().latest()?.moment_ms();
+    let limit_ms = match request.max_age {
+        Some(max_age) => Some(duration::millis(max_age)),
+        None => age::limit_ms(vault).await,
+    };
     // An older state is old by choice. It counts as overdue only if the newest snapshot is.
-    let limit_ms = age::limit_ms(vault).await.filter(|limit_ms| {
+    let limit_ms = limit_ms.filter(|limit_ms| {
         !request.is_of_older_state || now_ms.saturating_sub(newest_ms) > *limit_ms
     });
     DataAge::of_state(vault, request.selected.peek(), limit_ms, now_ms)
@@ -251,6 +266,7 @@ struct DrillRun<'a> {
     began: Instant,
     report: DrillReport,
     age: Option<DataAge>,
+    caveats: Vec<Caveat>,
 }
 
 type LevelResult<T = ()> = Result<T, Failure>;
@@ -264,7 +280,8 @@ impl DrillRun<'_> {
         };
         let facts = reader.reader.facts();
         crate::member::plan::check_data_version(&facts, self.version.version)?;
-        self.report.notes.extend(too_old_warning(&facts.server_version).map(Note::warning));
+        let too_old = too_old_warning(&facts.server_version);
+        self.caveats.extend(too_old.map(|text| Caveat::new(Kind::CheckFailed, text)));
         self.check_space(&reader)?;
         Ok(self.verify(vault.chain(), &reader).await)
     }
@@ -297,10 +314,10 @@ impl DrillRun<'_> {
         let result = self.compare(&built, &server, offline).await;
         let log = server.log_tail();
         if result.is_err() && !log.is_empty() {
-            self.report.notes.push(Note::remark(format!("the end of the server's log: {log}")));
+            self.note(&format!("the end of the server's log: {log}"));
         }
         let result = match result.and(decoded) {
-            Ok(Some(decoded)) => self.prove_objects(&decoded).await,
+            Ok(Some(decoded)) => self.prove_objects(chain, &decoded).await,
             other => other.map(drop),
         };
         self.began = Instant::now();
@@ -334,7 +351,7 @@ impl DrillRun<'_> {
     }
 
     fn note(&mut self, text: &str) {
-        self.report.notes.push(Note::remark(text));
+        self.report.notes.push(text.to_owned());
     }
 
     /// Records a step that began at the end of the previous one.
@@ -373,6 +390,7 @@ fn empty_report(
         control_plane: None,
         kubernetes: None,
         notes: Vec::new(),
+        lacks_checksum: false,
         recorded: Recorded::No,
     }
 }

@@ -109,7 +109,7 @@ fn describe_hole(address: &str, hole: &Hole, older: usize) -> String {
     format!(
         "{address} cannot restore all of its window: it has lost a part of its revision log or a \
          snapshot, from {} to {} ({}){more}. See `holdfast vault check`; `holdfast vault copy \
-         --heal` repairs it from another copy",
+         --heal` repairs it from another copy, and `holdfast status --accept holes` gives it up",
         text::time(hole.from_ms),
         text::time(hole.until_ms),
         hole.reason

@@ -14,6 +14,8 @@ use holdfast_policies::duration;
 use holdfast_policies::health::{
     Check, Inventory, Observation, Outcome, Stamp, Subject, Verdict, assess,
 };
+use holdfast_policies::outcome::{Caveat, Kind};
+use holdfast_policies::promise::Hole;
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::format::SeedId;
@@ -27,8 +29,10 @@ use holdfast_vault::snapshot::SnapshotError;
 use holdfast_vault::status::AgentStatus;
 use holdfast_vault::{StoreError, Vault, care};
 
+use super::accepted::Accepted;
 use super::drill::stored_reports;
 use super::evidence::{Evidence, damaged_objects, inventory};
+use super::objections::unstored_keys;
 use crate::node::control_plane::coverage::Coverage;
 use crate::read::fetch::candidate;
 use crate::support::text;
@@ -102,6 +106,12 @@ pub struct Findings {
     pub unreadable_record: Option<String>,
     /// The subjects of those observations.
     pub inventory: Inventory,
+    /// What the vault lacks although its newest state may restore. Each names a command that ends it.
+    pub objections: Vec<Caveat>,
+    /// The holes in the window, also the accepted ones.
+    pub holes: Vec<Hole>,
+    /// What a person has accepted.
+    pub accepted: Accepted,
 }
 
 /// What one store holds.
@@ -304,7 +314,38 @@ impl Findings {
         findings.unreadable = viewed.as_ref().err().map(ToString::to_string);
         findings.control_plane = viewed.ok().flatten();
         findings.newest = newest;
+        findings.add_unstored_keys(chain).await;
         (findings, nodes)
+    }
+
+    /// The objections to lost pinned snapshots and to holes in the window, without other checks.
+    #[holdfast_vault::boxed]
+    pub async fn losses(vault: &Vault, now_ms: i64) -> Vec<Caveat> {
+        let (chain, mut findings) = (vault.chain(), Findings::default());
+        if chain.head().pins.is_empty() && chain.head().revision_log.is_none() {
+            return Vec::new();
+        }
+        let (_, nodes) = futures::join!(
+            findings.read_evidence(vault, now_ms),
+            nodes::read(vault.access(), now_ms)
+        );
+        let policy = nodes.unwrap_or_default().policy(chain.head());
+        match Restorable::of(chain, Scope::All).await {
+            Ok(restorable) => findings.add_losses(chain, &policy, &restorable, now_ms),
+            Err(error) => {
+                let text = format!("it is not known whether older states can be restored: {error}");
+                return vec![Caveat::new(Kind::CheckFailed, text)];
+            }
+        }
+        findings.objections
+    }
+
+    /// A vault that has the nodes' files and lacks a key fails the check of the control plane.
+    async fn add_unstored_keys(&mut self, chain: &Chain) {
+        if let Some(coverage) = self.control_plane.as_ref().filter(|it| !it.stores_files) {
+            let ids = coverage.lacking_keys.clone();
+            self.objections.extend(unstored_keys(chain, ids, &self.accepted).await);
+        }
     }
 
     /// Adds that a store still needs a key that is not the first in the key file.
@@ -335,6 +376,7 @@ impl Findings {
         });
         self.observations = evidence.observations(chain, now_ms);
         self.inventory = inventory(chain, &self.observations);
+        self.accepted = Accepted::of(&evidence.records);
         let mut errors = evidence.records.iter().filter_map(|record| record.content.as_ref().err());
         self.unreadable_record = errors.next().cloned();
         self.status = evidence.status.clone().map(|status| without_future_deadline(status, now_ms));
@@ -447,10 +489,13 @@ impl Findings {
             };
             all.push(failed(check, format!("the available keys do not open {what}; {why}{keys}")));
         }
-        if let Some(since_ms) = self.overdue_ms(max_age).filter(|overdue_ms| *overdue_ms < now_ms) {
-            let text = format!("the newest snapshot is {} old", text::span(self.age_ms(now_ms)));
-            all.push(Observation { since_ms, ..failed(Check::Stores, text) });
+        if let Some((since_ms, overdue)) = self.overdue(now_ms, max_age) {
+            all.push(Observation { since_ms, ..failed(Check::Stores, overdue.text().to_owned()) });
         }
+        all.extend(self.objections.iter().map(|found| match found.kind() {
+            Kind::SecretsLocked => failed(Check::ControlPlane, found.text().to_owned()),
+            _ => failed(Check::Stores, found.text().to_owned()),
+        }));
         let too_old =
             self.newest.iter().filter_map(|newest| too_old_warning(newest.etcd_version()));
         all.extend(too_old.map(|text| failed(Check::Upkeep, text)));
@@ -493,6 +538,29 @@ impl Findings {
         verdict
     }
 
+    /// Since when the newest snapshot is too old, and the objection to that.
+    fn overdue(&self, now_ms: i64, max_age: Option<Duration>) -> Option<(i64, Caveat)> {
+        let since_ms = self.overdue_ms(max_age).filter(|overdue_ms| *overdue_ms < now_ms)?;
+        let age = text::span(self.age_ms(now_ms));
+        let text = format!("the newest snapshot is {age} old; run `holdfast backup`");
+        Some((since_ms, Caveat::new(Kind::Overdue, text)))
+    }
+
+    /// The failures of [`Findings::verdict`] as caveats, and what etcd urgently needs.
+    pub fn caveats(&self, now_ms: i64, max_age: Option<Duration>) -> Vec<Caveat> {
+        let mut all = self.objections.clone();
+        all.extend(self.overdue(now_ms, max_age).map(|(_, overdue)| overdue));
+        for found in self.verdict(now_ms, max_age).failures() {
+            if all.iter().all(|known| known.text() != found.text) {
+                all.push(Caveat::new(Kind::CheckFailed, found));
+            }
+        }
+        let care = self.care(now_ms).unwrap_or_default();
+        let urgent = care.needs().filter(|found| found.severity == care::Severity::Urgent);
+        all.extend(urgent.map(|found| Caveat::new(Kind::CheckFailed, found)));
+        all
+    }
+
     /// What is not known, and what older states have lost.
     pub fn notes(&self, verdict: &Verdict) -> Vec<String> {
         let broken = verdict.broken.last().map(|newest| {
@@ -501,7 +569,7 @@ impl Findings {
                 "{count} cannot be restored, the newest being {newest}; see `holdfast vault check`"
             )
         });
-        // The holes of the vault itself are among the verdict's notes.
+        // The holes of the vault itself are objections, unless they were accepted.
         let holes =
             self.stores.iter().skip(1).filter_map(|store| {
                 let (_newest, older) = store.holdings.as_ref().ok()?.intervals.split_last()?;
@@ -515,6 +583,7 @@ impl Findings {
         broken
             .into_iter()
             .chain(holes)
+            .chain(self.accepted_holes())
             .chain(verdict.notes.iter().map(ToString::to_string))
             .collect()
     }
@@ -616,7 +685,12 @@ mod tests {
     #[test]
     fn snapshot_age_limit_comes_from_the_schedule_or_is_25_hours() {
         let (recoverable, text) = texts(&fresh(), NOW + 2 * HOUR);
-        assert!(recoverable && text == "the newest snapshot is 2h 30m old", "{text}");
+        assert!(
+            recoverable && text.starts_with("the newest snapshot is 2h 30m old; run"),
+            "{text}"
+        );
+        let [overdue] = fresh().caveats(NOW + 2 * HOUR, None).try_into().unwrap();
+        assert_eq!(overdue.kind(), Kind::Overdue);
         let unknown = Findings { status: None, ..fresh() };
         assert!(unknown.evaluate(NOW + 24 * HOUR, None).is_ok());
         assert!(!unknown.evaluate(NOW + 25 * HOUR, None).is_ok());

@@ -1,12 +1,14 @@
 //! The options that name the addresses and the keys of a fleet.
 
 use crate::cli::access::{DEFAULT_CONFIG, VAULT, connect, default_config, given};
+use crate::cli::consent;
 use anyhow::{Context, ensure};
 use clap::Args;
 use holdfast_agent::Config;
 use holdfast_agent::config::credentials::Credentials;
 use holdfast_agent::vaults::{KeyFiles, key_files};
 use holdfast_fleet::{Fleet, Keys, Source, Timings};
+use holdfast_policies::outcome::Outcome;
 use holdfast_vault::keys::Sealing;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::ffi::OsString;
@@ -55,10 +57,14 @@ pub(crate) struct FleetSources {
 
 impl FleetSources {
     /// Reads the keys, and begins to read the clusters.
-    pub(crate) fn start(&self, refresh: Option<Duration>) -> anyhow::Result<Arc<Fleet>> {
+    pub(crate) fn start(
+        &self,
+        refresh: Option<Duration>,
+        outcome: &Outcome,
+    ) -> anyhow::Result<Arc<Fleet>> {
         let mut keys = Keys::default();
-        let sources = self.resolve(&mut keys);
-        keys.warnings.iter().for_each(|text| errln!("Warning: {text}"));
+        let sources = self.resolve(&mut keys, outcome);
+        consent::show(outcome);
         // Each request has a connection, and the usual limit of 1,024 files is too low for them.
         let limit = getrlimit(Resource::Nofile);
         _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
@@ -67,8 +73,8 @@ impl FleetSources {
         Ok(Fleet::start(sources?, keys, timings))
     }
 
-    fn resolve(&self, keys: &mut Keys) -> anyhow::Result<Vec<Source>> {
-        self.read_keys(keys)?;
+    fn resolve(&self, keys: &mut Keys, outcome: &Outcome) -> anyhow::Result<Vec<Source>> {
+        self.read_keys(keys, outcome)?;
         let mut urls = [&self.addresses[..], &self.from].concat();
         urls.extend(std::env::var_os("HOLDFAST_FROM").filter(|_| urls.is_empty()));
         let mut addresses = urls.iter().map(|url| given(url)).collect::<Result<Vec<_>, _>>()?;
@@ -85,7 +91,7 @@ impl FleetSources {
         if keys.is_empty() {
             let vault =
                 vault.context("give --keys with a key file or a folder of recovery sheets")?;
-            keys.add(&key_files(vault), &connect())?;
+            keys.add(&key_files(vault), &connect(), outcome)?;
         }
         ensure!(
             self.credentials.len() <= 1 || self.credentials.len() == addresses.len(),
@@ -106,17 +112,22 @@ impl FleetSources {
         sources.collect()
     }
 
-    fn read_keys(&self, keys: &mut Keys) -> anyhow::Result<()> {
+    fn read_keys(&self, keys: &mut Keys, outcome: &Outcome) -> anyhow::Result<()> {
         let connect = connect();
-        self.keys.iter().try_for_each(|path| keys.add_path(path, &connect))?;
+        self.keys.iter().try_for_each(|path| keys.add_path(path, &connect, outcome))?;
         for path in &self.recovery_key_file {
             keys.add(
                 &KeyFiles { recovery_key: Some(path.clone()), ..KeyFiles::default() },
                 &connect,
+                outcome,
             )?;
         }
         if self.unsealed {
-            keys.add(&KeyFiles { sealing: Sealing::None, ..KeyFiles::default() }, &connect)?;
+            keys.add(
+                &KeyFiles { sealing: Sealing::None, ..KeyFiles::default() },
+                &connect,
+                outcome,
+            )?;
         }
         Ok(())
     }

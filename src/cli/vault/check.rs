@@ -1,10 +1,9 @@
 //! `holdfast vault check`: verifies the stored data, up to level L3.
 
 use crate::cli::access::{VaultArguments, VaultPlace};
-use crate::cli::contract::Output;
+use crate::cli::document::Document;
 use crate::cli::drill::default_directory;
 use crate::cli::intervals;
-use crate::cli::legacy::ExitCode;
 use crate::cli::progress::Progress;
 use anyhow::Context;
 use clap::Args;
@@ -12,7 +11,7 @@ use holdfast_agent::daemon::socket::notify_of_findings;
 use holdfast_agent::vaults::damage::{self, DamagedObject};
 use holdfast_agent::vaults::findings;
 use holdfast_policies::health::{Check, Observation, Subject};
-use holdfast_policies::outcome::Outcome;
+use holdfast_policies::outcome::{Caveat, Kind, Noted, Outcome};
 use holdfast_restore::check::{check_snapshot, faults_line};
 use holdfast_restore::text;
 use holdfast_vault::check::{CheckOptions, CheckReport, Level};
@@ -40,18 +39,15 @@ pub(crate) struct CheckArguments {
     /// writable, else the agent's drill.directory]; holds one at a time, unencrypted
     #[arg(long, value_name = "DIR")]
     directory: Option<PathBuf>,
-    /// Output format
-    #[arg(short, long, value_enum, default_value_t = Output::Table)]
-    output: Output,
 }
 
 pub(crate) async fn check(
     arguments: &CheckArguments,
     outcome: &Outcome,
-) -> anyhow::Result<ExitCode> {
-    let place = arguments.vault.resolve(crate::cli::legacy::outcome())?;
+) -> anyhow::Result<Document> {
+    let place = arguments.vault.resolve(outcome)?;
     let state = place.config.as_ref().map(|config| config.state_directory.clone());
-    let mut vault = place.open(crate::cli::legacy::outcome()).await?;
+    let mut vault = place.open(outcome).await?;
     let level = match arguments.level {
         0 => Level::L0,
         1 => Level::L1,
@@ -66,56 +62,73 @@ pub(crate) async fn check(
     let report = vault.check(&CheckOptions { level, snapshots: chosen }).await?;
     drop(progress);
     print(&report, level);
-    if let Some(log) =
-        report.log.clone().filter(|log| log.objects() > 0 || log.packs().iter().next().is_some())
-    {
-        vault.chain().damage().adopt_findings(report.findings.iter().map(|one| one.object.clone()));
-        match Restorable::with_listing(vault.chain(), Scope::All, async { Ok(log) }).await {
-            Ok(found) => intervals::lines(&found.intervals())
-                .iter()
-                .for_each(|line| outln!("Restorable: {line}")),
-            Err(error) => {
-                errln!("Warning: cannot tell which revisions can be restored: {error}");
-            }
-        }
-    }
+    outcome.extend_shown(report.findings.iter().map(|found| {
+        Caveat::new(Kind::CheckFailed, format!("{}: {}", found.object, found.detail))
+    }));
+    print_restorable(&vault, &report, outcome).await;
     let mut damaged = damage::of_findings(vault.chain(), &report.findings);
     let mut of_log =
         Vec::from_iter(report.log.iter().flat_map(|log| damage::of_log(vault.chain(), log)));
     of_log.retain(|one| damaged.iter().all(|known| known.id != one.id));
     damaged.extend(of_log);
-    let is_hiding = !VaultPlace::hidden(&vault, LogSearch::Whole).await.caveats().is_empty(); // legacy: it printed them
+    let hidden = VaultPlace::hidden(&vault, LogSearch::Whole).await;
+    if is_hiding(&hidden) {
+        let text = "it is not certain that the store shows all objects of the vault";
+        outcome.extend_shown([Caveat::new(Kind::CheckFailed, text)]);
+    }
+    outcome.take(hidden);
     let is_recorded = !place.is_past() && !place.is_replica(&vault).await?;
     let (mut known, mut found) = Default::default();
     if is_recorded && level > Level::L0 {
         (known, found) = findings::examine(&mut vault, &[]).await.unwrap_or_default();
     }
     if !place.is_past() {
-        record(&vault, &damaged, found).await;
+        record(&vault, &damaged, found, outcome).await;
     }
-    if tell_agent(state.as_deref(), &damaged).await? {
+    if tell_agent(state.as_deref(), &damaged, outcome).await {
         outln!(
             "Left a note of {} for this node's agent. While it runs, it stores again what the \
              newest state needs.",
             text::count(damaged.len(), "damaged object")
         );
     }
-    let mut sound = report.findings.is_empty() && !is_hiding;
     let mut broken = Vec::new();
     for number in report.sound.iter().filter(|_| arguments.level == 3) {
         let folder =
             arguments.directory.clone().unwrap_or_else(|| default_directory(place.config.as_ref()));
         let is_sound = check_structure(&mut vault, *number, &folder).await?;
-        sound &= is_sound;
         broken.extend((!is_sound).then_some(*number));
         if is_recorded && (!is_sound || known.broken.contains(number)) {
-            record(&vault, &[], vec![rebuilt(&vault, *number, is_sound)]).await;
+            record(&vault, &[], vec![rebuilt(&vault, *number, is_sound)], outcome).await;
         }
     }
-    if arguments.output == Output::Json {
-        crate::cli::legacy::set(as_json(&report, arguments.level, &broken));
+    outcome.extend_shown(broken.iter().map(|number| {
+        Caveat::new(Kind::CheckFailed, format!("snapshot {number} gives no sound database"))
+    }));
+    Ok(Document::object(as_json(&report, arguments.level, &broken)))
+}
+
+/// Whether the result of [`VaultPlace::hidden`] leaves it possible that objects are hidden.
+pub(crate) fn is_hiding(hidden: &Noted<()>) -> bool {
+    hidden.caveats().iter().any(|caveat| caveat.kind() != Kind::OtherChain)
+}
+
+async fn print_restorable(vault: &Vault, report: &CheckReport, outcome: &Outcome) {
+    let log = report.log.clone();
+    let Some(log) = log.filter(|log| log.objects() > 0 || log.packs().iter().next().is_some())
+    else {
+        return;
+    };
+    vault.chain().damage().adopt_findings(report.findings.iter().map(|one| one.object.clone()));
+    match Restorable::with_listing(vault.chain(), Scope::All, async { Ok(log) }).await {
+        Ok(found) => {
+            intervals::lines(&found.intervals()).iter().for_each(|it| outln!("Restorable: {it}"));
+        }
+        Err(error) => {
+            let text = format!("cannot tell which revisions can be restored: {error}");
+            outcome.add(Kind::LogUnread, text);
+        }
     }
-    Ok(if sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// `broken`: the snapshots whose objects are sound, but give no sound database.
@@ -146,34 +159,42 @@ fn rebuilt(vault: &Vault, number: u64, is_sound: bool) -> Observation {
 }
 
 /// Writes damage and other results into the vault, where all agents and `status` find them.
-pub(crate) async fn record(vault: &Vault, damaged: &[DamagedObject], mut found: Vec<Observation>) {
+pub(crate) async fn record(
+    vault: &Vault,
+    damaged: &[DamagedObject],
+    mut found: Vec<Observation>,
+    outcome: &Outcome,
+) {
     found.extend(damaged.iter().map(DamagedObject::observation));
     if !found.is_empty()
         && let Err(error) = findings::record(vault.chain(), found).await
     {
-        errln!(
-            "Warning: cannot record the result in the vault, so agents and `status` on other \
-             machines do not learn of it. Run this again where an agent runs. {error}"
+        let text = format!(
+            "cannot record the result in the vault, so agents and `status` on other machines do \
+             not learn of it. Run this again where an agent runs. {error}"
         );
+        outcome.add(Kind::NotRecorded, text);
     }
 }
 
-/// Leaves a note about damaged objects for this node's agent; `false`: there is none to leave.
+/// Leaves a note about damaged objects for this node's agent; `false`: none was left.
 pub(crate) async fn tell_agent(
     state: Option<&Path>,
     damaged: &[DamagedObject],
-) -> anyhow::Result<bool> {
+    outcome: &Outcome,
+) -> bool {
     let Some(directory) = state.filter(|one| one.is_dir() && !damaged.is_empty()) else {
-        return Ok(false);
+        return false;
     };
-    holdfast_agent::report::notes::leave_note(directory, damaged).with_context(|| {
-        format!(
-            "{}: cannot write the note about damaged objects for the agent",
-            directory.display()
-        )
-    })?;
+    if let Err(error) = holdfast_agent::report::notes::leave_note(directory, damaged) {
+        let path = directory.display();
+        let text =
+            format!("{path}: cannot write the note about damaged objects for the agent: {error}");
+        outcome.add(Kind::NotRecorded, text);
+        return false;
+    }
     notify_of_findings(directory).await;
-    Ok(true)
+    true
 }
 
 fn print(report: &CheckReport, level: Level) {

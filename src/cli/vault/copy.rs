@@ -64,7 +64,7 @@ pub(super) async fn copy(arguments: &CopyArguments) -> anyhow::Result<ExitCode> 
         }
     } else if !source.is_past() {
         let lost = of_unreadable(vault.chain(), &report.unavailable);
-        super::check::record(&vault, &lost, Vec::new()).await;
+        super::check::record(&vault, &lost, Vec::new(), crate::cli::legacy::outcome()).await;
     }
     for name in &report.unavailable {
         outln!("DAMAGED {name}: neither store has a sound copy");

@@ -158,7 +158,13 @@ pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode
         nodes.sweep(vault.access()).await;
     }
     print_report(&report);
-    super::check::record(&vault, &of_unreadable(vault.chain(), &report.damaged), Vec::new()).await;
+    super::check::record(
+        &vault,
+        &of_unreadable(vault.chain(), &report.damaged),
+        Vec::new(),
+        crate::cli::legacy::outcome(),
+    )
+    .await;
     let is_done =
         report.stopped.is_none() && report.unsound_packs.is_empty() && report.damaged.is_empty();
     Ok(if is_done { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -57,8 +57,19 @@ async fn small_cluster() -> (Etcd, Site) {
 async fn drill(site: &Site, more: &[&str]) -> Value {
     let output = site.run(&site.on_vault(&[&["drill", "-o", "json"], more].concat())).await;
     let report: Value = serde_json::from_str(&output.out).expect(&output.err);
-    assert_eq!(output.succeeded, report["failure"].is_null(), "{report:#}");
+    let is_whole = report["failure"].is_null() && !objects_to(&report, "secrets_locked");
+    assert_eq!(output.succeeded, is_whole, "{report:#}");
     report
+}
+
+fn objects_to(report: &Value, kind: &str) -> bool {
+    let mut caveats = report["caveats"].as_array().unwrap().iter();
+    report["ok"] == false && caveats.any(|caveat| caveat["kind"] == kind)
+}
+
+async fn status(site: &Site, more: &[&str]) -> Value {
+    let output = site.run(&site.on_vault(&[&["status", "-o", "json"], more].concat())).await;
+    serde_json::from_str(&output.out).expect(&output.err)
 }
 
 /// The level that a drill reached, and the one that failed.
@@ -122,6 +133,8 @@ async fn a_real_cluster_passes_l7_with_its_keys_and_fails_with_a_file_that_lacks
         &without["notes"],
         "L7 is not proven: encrypted values need the key aescbc:v1:key1",
     );
+    assert!(objects_to(&without, "secrets_locked"), "{without:#}");
+    assert!(objects_to(&status(&site, &[]).await, "secrets_locked"));
 
     let report = drill(&site, &["--encryption-config", KEYS]).await;
     assert_eq!(levels(&report), ("L7", None), "{report:#}");
@@ -132,6 +145,7 @@ async fn a_real_cluster_passes_l7_with_its_keys_and_fails_with_a_file_that_lacks
     }
     assert_eq!(report["kubernetes"]["decrypted"], json!({"aescbc:v1:key1": 150}));
     assert_eq!(site.snapshots().await[0]["proven_level"], 7);
+    assert_eq!(status(&site, &[]).await["ok"], true, "the key has proven to exist");
 
     store_the_keys(&site).await;
     let other = encryption_config(&[Provider::Local("aescbc", vec![("key2", 9)])]);
@@ -181,6 +195,26 @@ async fn only_damage_in_a_live_object_fails_l7() {
         after(vec![delete("/own/notes/a"), object("/own/pods/kube-system/web", "Pod")]).await;
     assert_eq!(levels(&report), ("L7", None), "{report:#}");
     assert_eq!(report["kubernetes"]["kinds"], json!({"Namespace": 1, "Pod": 1}));
+}
+
+#[tokio::test]
+async fn secrets_need_no_stored_key_if_a_kms_has_it_or_it_is_kept_elsewhere() {
+    let (etcd, site) = small_cluster().await;
+    write(&etcd.client(), [put("/own/secrets/a/kms", "k8s:enc:kms:v1:plugin:x", 0)]).await;
+    site.back_up().await;
+    assert_eq!(drill(&site, &[]).await["ok"], true);
+    assert_eq!(status(&site, &[]).await["ok"], true);
+
+    write(&etcd.client(), [put("/own/secrets/a/b", "k8s:enc:aescbc:v1:own:x", 0)]).await;
+    site.back_up().await;
+    assert!(objects_to(&status(&site, &[]).await, "secrets_locked"));
+    assert_eq!(status(&site, &["--accept", "keys-elsewhere"]).await["ok"], true);
+    site.back_up().await;
+    let program = watched(&site, "false");
+    let skipped = ["drill", "-o", "json", "--api-server", &program];
+    let report = serde_json::from_str(&site.run(&site.on_vault(&skipped)).await.out).unwrap();
+    assert!(objects_to(&report, "api_server_skipped"), "{report:#}");
+    assert!(!objects_to(&report, "secrets_locked"), "{report:#}");
 }
 
 #[tokio::test]
@@ -319,6 +353,7 @@ async fn an_api_server_runs_only_in_its_own_network_and_ends_with_the_drill() {
         (("L7", None), &Value::Null)
     );
     assert_says(&report["notes"], "no API server was started");
+    assert!(objects_to(&report, "api_server_skipped"), "{report:#}");
     assert!(!site.path("seen").exists());
 
     let sandboxes = site.path("sandboxes").display().to_string();

@@ -84,7 +84,7 @@ async fn commands_give_the_same_from_packs() {
         let status = json(site, "status").await;
         assert_eq!(status["stores"][0]["restorable"].as_array().unwrap().len(), 2, "{status:#}");
         assert!(
-            status["notes"].to_string().contains("lost a part of its revision log"),
+            status["problems"].to_string().contains("lost a part of its revision log"),
             "{status:#}"
         );
         assert_eq!(printed(site, "get after").await, "the snapshot");
@@ -201,12 +201,12 @@ async fn a_prune_records_the_damage_that_it_meets_while_it_thins() {
         reconfigure(site, "last: 100", "last: 1");
         let pack = files(&site.path("vault"), "/pack/").pop_first().unwrap().0;
         flip_first_frame(&pack);
-        let has_note =
-            async || json(site, "status").await["notes"].to_string().contains("lost a part");
-        assert!(!has_note().await, "nothing has read that frame yet");
+        let has_hole =
+            async || json(site, "status").await["problems"].to_string().contains("lost a part");
+        assert!(!has_hole().await, "nothing has read that frame yet");
         let first = configured(site, line).await;
         let text = format!("{}{}", first.out, messages(&first));
-        assert!(has_note().await, "{line}: {text}");
+        assert!(has_hole().await, "{line}: {text}");
         if line.starts_with("vault") {
             assert!(!first.succeeded && first.out.contains("DAMAGED"), "{text}");
             assert!(configured(site, line).await.succeeded, "only new damage fails it");
@@ -257,7 +257,7 @@ async fn a_copy_by_hand_repairs_recorded_damage_and_records_what_it_cannot_repai
     assert!(!on_vault(&replica, "vault check").await.succeeded);
     damage(site);
     assert!(on_vault(site, &copy).await.out.contains("neither store has a sound copy"));
-    assert!(json(site, "status").await["notes"].to_string().contains("lost a part"));
+    assert!(json(site, "status").await["problems"].to_string().contains("lost a part"));
 }
 
 #[tokio::test]

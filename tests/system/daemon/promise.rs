@@ -8,7 +8,7 @@ use super::restorable::passed_without_privileges;
 use super::running::{Agent, configure};
 use holdfast_peers::any_etcd;
 use holdfast_tests::etcd::Etcd;
-use holdfast_tests::site::Site;
+use holdfast_tests::site::{Login, Site};
 use holdfast_tests::workload::until;
 use serde_json::Value;
 use std::fs::Permissions;
@@ -37,7 +37,7 @@ fn kinds(status: &Value) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn a_hole_in_the_window_is_a_metric_and_one_notification_and_fails_nothing() {
+async fn a_hole_in_the_window_is_a_metric_and_one_notification_and_leaves_healthz_ok() {
     let (log, pack) = packed().await;
     let (site, told) = (&log.site, log.site.path("told"));
     let hook = site.script("hook", &format!("#!/bin/sh\ncat >> {}\n", told.display()));
@@ -52,7 +52,7 @@ async fn a_hole_in_the_window_is_a_metric_and_one_notification_and_fails_nothing
     until("the hook is told", || count() == 1).await;
     agent.says(200, "ok").await;
     let status = json(site, "status").await;
-    assert!(status["ok"] == true && kinds(&status) == ["window"], "{status:#}");
+    assert!(status["ok"] == false && kinds(&status) == ["window"], "{status:#}");
     agent.signal("TERM");
     agent.ended().await;
 
@@ -63,6 +63,57 @@ async fn a_hole_in_the_window_is_a_metric_and_one_notification_and_fails_nothing
     agent.ended().await;
     Agent::start(site, &[]).until(HOLES, |holes| holes == 0.0).await;
     assert_eq!(count(), 1);
+}
+
+/// The kinds of the caveats that make `line` fail.
+async fn objections(site: &Site, line: &str) -> Vec<String> {
+    let output = on_vault(site, &format!("{line} -o json")).await;
+    let found: Value = serde_json::from_str(&output.out).unwrap();
+    let caveats = found["caveats"].as_array().unwrap().iter().filter(|it| it["weight"] != "note");
+    let kinds = Vec::from_iter(caveats.map(|it| it["kind"].as_str().unwrap().to_owned()));
+    assert_eq!(output.succeeded, kinds.is_empty(), "{found:#}");
+    kinds
+}
+
+#[tokio::test]
+async fn the_checks_object_to_a_hole_until_it_is_accepted() {
+    let (log, pack) = packed().await;
+    let (site, _lost) = (&log.site, Damage::Lost.to(&pack));
+    assert_eq!(objections(site, "status").await, ["window_hole"]);
+    assert_eq!(objections(site, "drill").await, ["window_hole"]);
+    assert_eq!(objections(site, "fleet").await, ["check_failed"]);
+    let mut agent = active(site).await;
+    agent.until(HOLES, |holes| holes == 1.0).await;
+
+    let status = json(site, "status --accept holes").await;
+    assert!(status["ok"] == true && kinds(&status).is_empty(), "{status:#}");
+    assert!(status["notes"].to_string().contains("that was accepted"), "{status:#}");
+    for line in ["drill", "fleet"] {
+        assert!(objections(site, line).await.is_empty(), "{line}");
+    }
+    agent.until(HOLES, |holes| holes == 0.0).await;
+}
+
+#[tokio::test]
+async fn the_checks_object_to_a_lost_pinned_snapshot_and_to_overdue_data() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    site.configure_agent(&etcd, Login::default());
+    site.init().await;
+    site.back_up().await;
+    let pinned = site.snapshots().await[0]["number"].clone();
+    let body = files(&site.path("vault"), "/body/").pop_first().unwrap().0;
+    assert!(on_vault(&site, &format!("vault pin {pinned} --reason upgrade")).await.succeeded);
+    write(&etcd.client(), [put("after", "the pin", 0)]).await;
+    site.back_up().await;
+    let _lost = Damage::Lost.to(&body);
+    assert_eq!(objections(&site, "status").await, ["pin_lost"]);
+    assert_eq!(objections(&site, "drill --max-age 1ms").await, ["overdue", "pin_lost"]);
+    let newest = json(&site, "status").await["last_backup"]["snapshot"].clone();
+    let named = format!("drill --max-age 1ms --snapshot {newest}");
+    assert!(objections(&site, &named).await.is_empty());
+    assert!(on_vault(&site, &format!("vault unpin {pinned}")).await.succeeded);
+    assert!(objections(&site, "status").await.is_empty());
+    assert_eq!(objections(&site, "status --max-age 1ms").await, ["overdue"]);
 }
 
 #[tokio::test]

@@ -188,10 +188,7 @@ impl Worker {
             if let Some(objects) = &report.kubernetes {
                 let api_server = objects.api_server.is_some();
                 tracing::info!(api_server, "Kubernetes: {}.", objects.summary());
-                report
-                    .notes
-                    .iter()
-                    .for_each(|note| tracing::info!(note = &**note, "A note of the drill."));
+                report.notes.iter().for_each(|note| tracing::info!(note, "A note of the drill."));
             }
             report
                 .control_plane

@@ -1,8 +1,9 @@
 //! The part of a drill for Kubernetes data (L7): every object decodes, every encrypted value opens,
 //! and a kube-apiserver serves them if one is given.
 //!
-//! What the drill was not given, or this machine cannot do, is a note. What it was given and does
-//! not work is a failure.
+//! A KMS that is out of reach is a note. Secrets without a key, and an API server that was not
+//! started, are caveats: the data has passed, so the stored report is no failure. What the drill was
+//! given and does not work is one.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -12,6 +13,8 @@ use std::time::Instant;
 use holdfast_kube::encryption::Key;
 use holdfast_kube::keyring::Reason;
 use holdfast_kube::providers::{Providers, for_reading};
+use holdfast_policies::outcome::{Caveat, Kind};
+use holdfast_vault::agents;
 use holdfast_vault::chain::Chain;
 use zeroize::Zeroizing;
 
@@ -22,6 +25,8 @@ use super::{DrillError, DrillRun, Level, LevelResult, fail};
 use crate::objects::keys::{self, ConnectKms};
 use crate::read::fetch::{FetchError, blocking};
 use crate::support::text;
+use crate::verify::accepted::Accepted;
+use crate::verify::objections::unstored_keys;
 
 /// The most keys or kinds that one sentence names.
 const MOST_NAMED: usize = 8;
@@ -114,7 +119,7 @@ impl DrillRun<'_> {
     }
 
     /// L7, while the server runs.
-    pub(super) async fn prove_objects(&mut self, decoded: &Decoded) -> LevelResult {
+    pub(super) async fn prove_objects(&mut self, chain: &Chain, decoded: &Decoded) -> LevelResult {
         let census = &decoded.census;
         let objects = &census.objects;
         if !objects.unknown_kinds.is_empty() {
@@ -134,12 +139,10 @@ impl DrillRun<'_> {
         if let Some(obstacle) =
             obstacle(census, self.request.kubernetes.encryption_config.as_deref())?
         {
-            let skipped = self.given.api_server.as_ref().map(|_| ", and no API server was started");
-            self.note(&format!(
-                "L7 is not proven{}: {obstacle} {}",
-                skipped.unwrap_or_default(),
-                holdfast_policies::level::legend(7)
-            ));
+            let legend = holdfast_policies::level::legend(7);
+            self.note(&format!("L7 is not proven: {obstacle} {legend}"));
+            self.caveats.extend(self.locked_secrets(chain, census).await);
+            self.skip_api_server("not every object can be read");
             return Ok(());
         }
         self.serve_objects(decoded).await?;
@@ -149,8 +152,39 @@ impl DrillRun<'_> {
         Ok(())
     }
 
+    /// The objection to values that no stored key opens. A file never comes with keys.
+    async fn locked_secrets(&self, chain: &Chain, census: &Census) -> Option<Caveat> {
+        if self.report.file.is_some() {
+            return None;
+        }
+        let mut ids = census.lacking_keys();
+        ids.retain(|id| census.unopened.contains_key(id));
+        let Some(coverage) = self.report.control_plane.as_ref().filter(|it| it.stores_files) else {
+            let records = agents::read(chain.access()).await.unwrap_or_default();
+            return unstored_keys(chain, ids, &Accepted::of(&records)).await;
+        };
+        ids.retain(|id| coverage.is_incomplete() && coverage.lacking_keys.contains(id));
+        let text = format!(
+            "no key in the vault opens the Secrets, which need the API server's key {}. Run \
+             `holdfast backup` on a node that has it, or `holdfast drill --encryption-config FILE`",
+            ids.join(", ")
+        );
+        (!ids.is_empty()).then(|| Caveat::new(Kind::SecretsLocked, text))
+    }
+
+    /// Objects if an API server was given.
+    fn skip_api_server(&mut self, why: &str) {
+        let text = format!(
+            "no API server was started: {why}. Correct that, or drill without --api-server and \
+             drill.apiServerBinary"
+        );
+        let is_given = self.given.api_server.is_some();
+        self.caveats.extend(is_given.then(|| Caveat::new(Kind::ApiServerSkipped, text)));
+    }
+
     async fn serve_objects(&mut self, Decoded { census, keys }: &Decoded) -> LevelResult {
         let (Some(program), Some(expected)) = (&self.given.api_server, census.expected()) else {
+            self.skip_api_server("the objects have no known prefix");
             return Ok(());
         };
         let (mut keys, given) = (keys.clone(), self.given.configuration.clone());
@@ -158,9 +192,9 @@ impl DrillRun<'_> {
             given.is_some() || census.objects.decrypted.keys().any(|id| key.has_id(id))
         });
         if keys.iter().flat_map(|key| &key.plugin).any(|it| it.endpoint.contains("///@")) {
-            self.note(
-                "no API server was started: a KMS plugin has an abstract socket, which cannot be \
-                 reached from another network namespace",
+            self.skip_api_server(
+                "a KMS plugin has an abstract socket, which cannot be reached from another network \
+                 namespace",
             );
             return Ok(());
         }
@@ -178,10 +212,9 @@ impl DrillRun<'_> {
                     objects.api_server = Some(served);
                 }
             }
-            Err(NotServed::NoNamespace(reason)) => self.note(&format!(
-                "no API server was started: it may only run in a network namespace of its own, \
-                 and none can be made here ({reason}); under systemd, add the drop-in \
-                 drill-api-server.conf"
+            Err(NotServed::NoNamespace(reason)) => self.skip_api_server(&format!(
+                "it may only run in a network namespace of its own, and none can be made here \
+                 ({reason}); under systemd, add the drop-in drill-api-server.conf"
             )),
             Err(NotServed::Failed(reason)) => {
                 self.step(API_SERVER_STEP, "it has not served the data");

@@ -247,7 +247,7 @@ impl DrillReport {
                 "it could not decrypt {}",
                 crate::support::text::count(count, "value")
             )),
-            _ if self.lacks_checksum() => Some("the file has no checksum".to_owned()),
+            _ if self.lacks_checksum => Some("the file has no checksum".to_owned()),
             _ if self.level < Some(Level::L6) => {
                 Some("the data was not compared with the source".to_owned())
             }

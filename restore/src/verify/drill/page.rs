@@ -180,7 +180,7 @@ fn levels(out: &mut Markup, report: &DrillReport) {
     for (level, claim) in LEVELS {
         let (class, result) = match level {
             _ if report.failure.as_ref().is_some_and(|it| it.level == level) => ("bad", "FAILED"),
-            Level::L1 | Level::L2 if report.lacks_checksum() => {
+            Level::L1 | Level::L2 if report.lacks_checksum => {
                 ("faint", "no checksum to compare with")
             }
             Level::L4 if report.level > Some(level) && !report.has_step(LOG_STEP) => {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use holdfast_policies::level::{explained, legend};
+use holdfast_policies::outcome::{Caveat, Kind};
 use holdfast_vault::format::{ObjectId, ReportId};
 use holdfast_vault::proto;
 use serde::Serialize;
@@ -11,7 +12,6 @@ use serde::Serialize;
 use super::Objects;
 use super::kubernetes::some_of;
 use crate::node::control_plane::coverage::Coverage;
-use crate::support::note::{Note, NoteKind};
 use crate::support::text;
 
 /// The name of the step that proves L4.
@@ -91,7 +91,10 @@ pub struct DrillReport {
     /// The objects, if the data is that of Kubernetes.
     pub kubernetes: Option<Objects>,
     /// What could not be verified, and other remarks.
-    pub notes: Vec<Note>,
+    pub notes: Vec<String>,
+    /// Whether the backup is a file without a SHA-256.
+    #[serde(skip)]
+    pub lacks_checksum: bool,
     /// Whether the report was written into the vault.
     pub recorded: Recorded,
 }
@@ -163,9 +166,11 @@ impl DrillReport {
         }
     }
 
-    /// Whether the backup is a file without a SHA-256.
-    pub(super) fn lacks_checksum(&self) -> bool {
-        self.notes.iter().any(|note| note.kind() == NoteKind::NoChecksum)
+    /// The objection to overdue data, for a drill that was asked about the present.
+    pub fn overdue(&self) -> Option<Caveat> {
+        let text = "the restored data is overdue. Run `holdfast backup`; give --max-age if backups \
+                    are meant to be that rare, or --snapshot N to test an archive";
+        self.has_step(OVERDUE_STEP).then(|| Caveat::new(Kind::Overdue, text))
     }
 
     /// The keys of the key file that have opened the backup.

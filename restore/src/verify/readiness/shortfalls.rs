@@ -2,12 +2,15 @@
 //!
 //! The fleet judges the same findings again as time goes on, so they keep facts and not results:
 //! the log's end is an observation that the log was written then, which lasts as long as the
-//! promise allows. A hole in the window is a failure of an older state, which is a note.
+//! promise allows. A hole in the window is an objection, and a note once a person has accepted it.
 
 use super::Findings;
+use crate::support::text;
+use crate::verify::objections::lost_pins;
 use crate::verify::promise::{describe, holes, log_end_ms, of_policy};
 use holdfast_policies::duration::millis;
-use holdfast_policies::health::{Check, Observation, Outcome, Stamp, Subject};
+use holdfast_policies::health::{Check, Observation, Stamp, Subject, assess};
+use holdfast_policies::outcome::{Caveat, Kind};
 use holdfast_policies::promise::{Found, Promise, Shortfall, shortfalls};
 use holdfast_vault::chain::Chain;
 use holdfast_vault::nodes::Policy;
@@ -18,13 +21,8 @@ fn log_subject() -> Subject {
     Subject::Named("revision log".to_owned())
 }
 
-fn is_hole(seen: &Observation) -> bool {
-    (seen.check, seen.outcome) == (Check::Stores, Outcome::Failed)
-        && matches!(seen.subject, Subject::Snapshot(_))
-}
-
 impl Findings {
-    /// Notes the holes in the vault's window, and the end of its log.
+    /// Notes the end of the vault's log, and what its older states have lost.
     pub(super) async fn add_promise(
         &mut self,
         chain: &Chain,
@@ -32,8 +30,7 @@ impl Findings {
         restorable: &Restorable,
         now_ms: i64,
     ) {
-        let mut promise = of_policy(chain, policy, self.writers_limit_ms());
-        if let Some(limit_ms) = promise.log_age_ms.take() {
+        if let Some(limit_ms) = of_policy(chain, policy, self.writers_limit_ms()).log_age_ms {
             let end_ms = log_end_ms(chain, restorable).await.unwrap_or_else(|error| {
                 let text = format!("it is not known whether an agent writes the log: {error}");
                 self.observations.push(Observation::unknown(Check::Stores, Subject::Cluster, text));
@@ -44,14 +41,42 @@ impl Findings {
                 ..Observation::passed(Check::Service, log_subject(), Stamp::time(end_ms))
             }));
         }
+        self.add_losses(chain, policy, restorable, now_ms);
+    }
+
+    /// Objects to the lost pinned snapshots, and to the holes in the window that are not accepted.
+    pub(super) fn add_losses(
+        &mut self,
+        chain: &Chain,
+        policy: &Policy,
+        restorable: &Restorable,
+        now_ms: i64,
+    ) {
+        let mut broken = assess(&self.observations, &self.inventory, now_ms).broken;
+        broken.extend(restorable.broken.keys());
+        self.objections.extend(lost_pins(&chain.head().pins, &broken, now_ms));
+
+        let mut promise = of_policy(chain, policy, None);
+        promise.log_age_ms = None;
         let mut found = Found::default();
         found.holes = holes(chain, restorable);
         found.newest_ms = restorable.recovery_point().map(|point| point.time_ms);
-        let newest = Subject::Snapshot(chain.catalogue().latest().map_or(0, |entry| entry.number));
-        let address = chain.access().store().address();
-        for (_, text) in describe(address, &shortfalls(&promise, &found, now_ms)) {
-            self.observations.push(Observation::failed(Check::Stores, newest.clone(), text));
+        let mut open = Vec::new();
+        for shortfall in shortfalls(&promise, &found, now_ms) {
+            let Shortfall::Window(hole) = &shortfall else { continue };
+            self.holes.push(hole.clone());
+            open.extend((!self.accepted.covers(hole)).then_some(shortfall));
         }
+        let texts = describe(chain.access().store().address(), &open).into_iter();
+        self.objections.extend(texts.map(|(_, text)| Caveat::new(Kind::WindowHole, text)));
+    }
+
+    /// A note for each hole that was accepted.
+    pub(super) fn accepted_holes(&self) -> impl Iterator<Item = String> {
+        self.holes.iter().filter(|hole| self.accepted.covers(hole)).map(|hole| {
+            let (from, until) = (text::time(hole.from_ms), text::time(hole.until_ms));
+            format!("the times from {from} to {until} cannot be restored; that was accepted")
+        })
     }
 
     /// The kind and the message of each shortfall.
@@ -61,8 +86,8 @@ impl Findings {
         now_ms: i64,
         max_age: Option<Duration>,
     ) -> Vec<(&'static str, String)> {
-        let holes = self.observations.iter().filter(|seen| is_hole(seen));
-        let holes = holes.map(|hole| (Shortfall::KINDS[0], hole.text.clone()));
+        let holes = self.objections.iter().filter(|found| found.kind() == Kind::WindowHole);
+        let holes = holes.map(|hole| (Shortfall::KINDS[0], hole.text().to_owned()));
         holes.chain(self.late_writers(now_ms, max_age)).collect()
     }
 
