@@ -27,6 +27,7 @@ pub mod config;
 pub mod context;
 pub mod daemon;
 pub mod etcd;
+pub mod failure;
 pub mod log;
 pub mod report;
 pub mod snapshot;

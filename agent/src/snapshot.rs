@@ -16,7 +16,7 @@
 mod admission;
 mod appliance;
 pub(crate) mod audit;
-mod changes;
+pub(crate) mod changes;
 mod error;
 mod facts;
 mod findings;

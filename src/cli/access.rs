@@ -9,7 +9,7 @@ use super::consent::{self, Consent};
 use super::evidence::Witnesses;
 use super::failure;
 use super::point::PointArguments;
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, bail};
 use clap::Args;
 use holdfast_agent::config::credentials::Credentials;
 use holdfast_agent::config::{Config, ConfigError, VaultConfig};
@@ -17,7 +17,7 @@ use holdfast_agent::report::notes;
 use holdfast_agent::vaults::sheet::Sheet;
 use holdfast_agent::vaults::{self, ConnectKms, KeyFiles};
 use holdfast_policies::moment::{Direction, Moment, MomentError};
-use holdfast_policies::outcome::{Answer, Caveat, Kind, Noted, Outcome};
+use holdfast_policies::outcome::{Answer, Caveat, Failure, Kind, Noted, Outcome};
 use holdfast_restore::plan::shell_line;
 use holdfast_restore::text;
 use holdfast_vault::hidden::LogSearch;
@@ -225,17 +225,16 @@ impl KeyArguments {
             }
             (Some(given), None) => given,
             (None, Some(configured)) => configured?,
-            (None, None) if self.keys.is_some() => bail!(
+            (None, None) if self.keys.is_some() => bail!(Failure::Configuration.because(format!(
                 "no vault was named: give its address (--from s3://bucket/prefix or file:///path; \
                  for `vault init` as its first argument). The key file does not supply it: a \
                  recovery sheet has the lines `# Vault ADDRESS` and `# Fingerprint TEXT`, each \
                  with one word after the name. {DEFAULT_CONFIG} does not exist"
-            ),
-            (None, None) => bail!(
-                "no vault was named and {DEFAULT_CONFIG} does not exist: give the vault's address (--from \
+            ))),
+            (None, None) => bail!(Failure::Configuration.because(format!(
+"no vault was named and {DEFAULT_CONFIG} does not exist: give the vault's address (--from \
                  s3://bucket/prefix or file:///path; for `vault init` as its first argument), \
-                 --keys with its recovery sheet, or --config with the agent's configuration"
-            ),
+                 --keys with its recovery sheet, or --config with the agent's configuration"))),
         };
         let files = self.key_files(vault.as_ref(), outcome);
         let usual = vault.as_ref().map(|vault| vault.credentials.clone()).unwrap_or_default();
@@ -365,18 +364,17 @@ impl VaultPlace {
     /// Opens the vault for a command that commits.
     pub(crate) async fn open_to_write(&self, outcome: &Outcome) -> anyhow::Result<Vault> {
         if self.is_past() {
-            bail!(
-                "with --as-of a vault is only read; copy it to another place with `holdfast vault copy`"
-            );
+            bail!(Failure::Refused.because(
+"with --as-of a vault is only read; copy it to another place with `holdfast vault copy`"));
         }
         let vault = self.open(outcome).await?;
         if self.is_replica(&vault).await? {
-            bail!(
+            bail!(Failure::Refused.because(format!(
                 "{} is a replica, and a commit of its own would end its updates. Run this on the \
                  vault, and the agent copies the result. If the replica is to become the vault, \
                  name it as vault.url in the agent's configuration",
                 self.place.address
-            );
+            )));
         }
         vault.chain().check_head().await?;
         consent::permit(outcome, Consent::Unattended)?;
@@ -468,13 +466,17 @@ impl VaultPlace {
     pub(crate) async fn explain(&self, store: &Store, error: VaultError) -> anyhow::Error {
         let address = store.address();
         match (self.place.hidden_by(store, &error).await, self.as_of) {
-            (Some(hidden), _) => anyhow!("the vault at {address} does not open: {hidden}"),
+            (Some(hidden), _) => Failure::Damaged
+                .because(format!("the vault at {address} does not open: {hidden}"))
+                .into(),
             (None, Some(time))
                 if matches!(error, VaultError::NoVault { .. } | VaultError::RootMissing { .. }) =>
             {
-                anyhow!(
-                    "{address} has no vault as of {time}: it was created later, or its old versions are gone"
-                )
+                let text = format!(
+                    "{address} has no vault as of {time}: it was created later, or its old versions \
+                     are gone"
+                );
+                Failure::NoVault.because(text).into()
             }
             (None, _) => self.with_source(error.into()),
         }

@@ -5,7 +5,7 @@ use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use holdfast_policies::choice::{self, Holder};
 use holdfast_policies::moment::{Direction, Moment, MomentError};
-use holdfast_policies::outcome::{Answer, Caveat, Kind, Noted, Outcome};
+use holdfast_policies::outcome::{Answer, Caveat, Failure, Kind, Noted, Outcome};
 use holdfast_restore::Origin;
 use holdfast_restore::browse::{KeyRange, Keys};
 use holdfast_restore::candidates::{DefaultState, default_state, prefer_whole};
@@ -230,7 +230,8 @@ impl PointArguments {
     pub(crate) async fn select(&self, chain: &Chain) -> anyhow::Result<Noted<Selected>> {
         ensure!(
             self.time.is_none() || Origin::of(chain) == Origin::Vault,
-            "a snapshot file has no times: choose with --revision or --before-delete"
+            Failure::Refused
+                .because("a snapshot file has no times: choose with --revision or --before-delete")
         );
         let selector = self.selector()?;
         let has_log = !chain.head().log_epochs().is_empty();
@@ -292,11 +293,11 @@ pub(super) async fn refuse_future(time: Option<&Moment>, chain: &Chain) -> anyho
     let Some(time) = ahead_of_clock(time) else { return Ok(()) };
     ensure!(
         newest_state_ms(chain).await?.is_some_and(|newest_ms| !is_after(time, newest_ms)),
-        "that time is in the future, so nothing was changed. You gave {time}, but this machine has \
+        Failure::Refused.because(format!(
+"that time is in the future, so nothing was changed. You gave {time}, but this machine has \
          {}, and the vault has nothing as late. Add your time zone, as in \"15:00 +01:00\", or leave \
          the time out for the newest state",
-        jiff::Zoned::now().strftime("%Y-%m-%d %H:%M:%S %:z (%Z)")
-    );
+        jiff::Zoned::now().strftime("%Y-%m-%d %H:%M:%S %:z (%Z)"))));
     Ok(())
 }
 

@@ -135,7 +135,11 @@ pub(crate) fn run(arguments: &RestoreArguments, outcome: &Outcome) -> anyhow::Re
 
 /// What the flags lack is a fault of the command line, as for clap.
 fn incomplete(missing: &anyhow::Error) -> anyhow::Error {
-    Failure::Usage.because(describe(missing)).into()
+    let kind = match super::failure::kind_of(missing) {
+        Failure::Refused => Failure::Refused,
+        _ => Failure::Usage,
+    };
+    kind.because(describe(missing)).into()
 }
 
 fn print_origin(member: &Member) {

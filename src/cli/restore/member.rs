@@ -6,7 +6,7 @@ use clap::Args;
 use holdfast_core::bootstrap::read_cluster_buckets;
 use holdfast_core::buckets::MEMBERS;
 use holdfast_core::membership::Member as Stored;
-use holdfast_policies::outcome::{Caveat, Kind, Noted};
+use holdfast_policies::outcome::{Caveat, Failure, Kind, Noted};
 use holdfast_restore::node::{EtcdManifest, Node};
 use holdfast_restore::start::{Certificate, TlsFiles};
 use holdfast_vault::proto::Member as Recorded;
@@ -215,13 +215,13 @@ fn check_known(recorded: &Recorded, data_dir: &Path) -> anyhow::Result<()> {
     let urls = Vec::from_iter(members.flat_map(|member| member.peer_urls));
     ensure!(
         urls.is_empty() || recorded.peer_urls.iter().any(|url| urls.contains(url)),
-        "the data directory belongs to another cluster, or its member has moved. The snapshot's \
+        Failure::Refused.because(format!(
+"the data directory belongs to another cluster, or its member has moved. The snapshot's \
          member is at {}, but {} knows only {}. Check the directory and the vault. To replace that \
          data, give --name and --peer-url",
         recorded.peer_urls.join(", ").escape_debug(),
         data_dir.display(),
-        urls.join(", ").escape_debug()
-    );
+        urls.join(", ").escape_debug())));
     Ok(())
 }
 
