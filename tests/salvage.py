@@ -50,7 +50,6 @@ from history import History
 
 REPOSITORY = pathlib.Path(__file__).resolve().parent.parent
 HOLDFAST = os.path.abspath(os.environ.get("HOLDFAST_BIN", REPOSITORY / "target/debug/holdfast"))
-CODES = {"exact": 0, "partial": 3, "nothing": 4}
 ANY = "at any commit"
 COLUMNS = ["cuts", "etcd alone", "bbolt surgery", "salvage", "called exact", "still on the disk", "with a backup",
            "after two starts", "WAL torn too"]
@@ -84,7 +83,7 @@ class Trial:
         done = subprocess.run([HOLDFAST, "salvage", self.directory, "--to", self.result, "--accept-partial", "-o", "json", *flags],
                               capture_output=True, text=True, check=False, timeout=300)
         report = json.loads(done.stdout or '{"verdict": "nothing", "damage": [], "consistent": false}')
-        self.expect(done.returncode == CODES[report["verdict"]], done.stderr)
+        self.expect(done.returncode == judge.exit_code(report), done.stderr)
         if report["verdict"] == "nothing":
             return report, False
         db = self.result.read_bytes()

@@ -29,12 +29,13 @@ pub struct Doctor {
     /// Asks the members.
     pub inspector: Inspector,
     memory: Memory,
+    silence: Option<String>,
 }
 
 impl Doctor {
     /// Without a memory of the cluster.
     pub fn new(inspector: Inspector) -> Doctor {
-        Doctor { inspector, memory: Memory::default() }
+        Doctor { inspector, memory: Memory::default(), silence: None }
     }
 
     /// Goes on from an agent's report in the vault.
@@ -61,6 +62,11 @@ impl Doctor {
         self.examine(false, hashes, Vec::new()).await
     }
 
+    /// Why etcd gave no answer at the last examination, if it gave none.
+    pub fn silence(&self) -> Option<&str> {
+        self.silence.as_deref()
+    }
+
     /// For an agent, with what it has found by other means.
     pub(crate) async fn examine_again(&mut self, known: Vec<Finding>) -> Report {
         self.examine(true, false, known).await
@@ -80,6 +86,7 @@ impl Doctor {
     #[holdfast_vault::boxed(?Send)]
     async fn examine(&mut self, is_agent: bool, hashes: bool, mut known: Vec<Finding>) -> Report {
         let cluster = self.inspector.inspect(hashes).await;
+        self.silence = cluster.as_ref().err().cloned();
         let certificates = self.inspector.certificates().await;
         let now_ms = SystemClock.now_ms();
         for certificate in certificates {

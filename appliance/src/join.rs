@@ -88,7 +88,8 @@ pub(crate) async fn add(
         "the cluster at the members' client URLs is not as they have described it"
     );
     let join = join.unattended(joining.absent.clone());
-    let (id, start) = in_time(join.add(&mut log())).await?;
+    let permit = holdfast_policies::outcome::Outcome::new(false).permit()?;
+    let (id, start) = in_time(join.add(&mut log(), &permit)).await?;
     context.status.update(|current| current.state.disk = Disk::Unknown);
     let Record { replaced_ids, last_recovery, unchecked, .. } = joining.record.clone();
     let last_recovery =

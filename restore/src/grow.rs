@@ -21,6 +21,7 @@ use std::time::Duration;
 use holdfast_api::client::{Client, ClientConfig, ClientError};
 use holdfast_api::etcdserverpb::{Member, MemberListRequest};
 use holdfast_policies::duration;
+use holdfast_policies::outcome::{Caveat, Kind, Noted};
 use tokio::time::Instant;
 
 pub(crate) use health::have_equal_data;
@@ -168,20 +169,22 @@ pub enum GrowError {
 ///
 /// # Errors
 /// The cluster cannot be reached, or the options are invalid.
-pub async fn plan(request: &GrowRequest, report: Report<'_>) -> Result<GrowPlan, GrowError> {
+pub async fn plan(request: &GrowRequest, report: Report<'_>) -> Result<Noted<GrowPlan>, GrowError> {
     let look = async |narrator| {
         let steps = Steps::new(request, connect(request, &narrator).await?, narrator);
         let all = steps.members().await?;
-        let mut plan = GrowPlan::make(&all, &request.members)?;
+        let plan = GrowPlan::make(&all, &request.members)?;
         let mut versions = Vec::new();
         for member in steps.client.members() {
             steps.narrator.waiting_for(format!("an answer from {}", member.endpoint()));
             // Members that do not answer are reported by `grow`.
             versions.extend(member.status().await.ok().map(|status| status.version));
         }
-        plan.notes.extend(plan::unsaved_promotions(&versions));
-        plan.notes.extend(steps.quota(&all).await.warning(None).filter(|_| !plan.is_done()));
-        Ok(plan)
+        let mut caveats = Vec::from_iter(plan.advice());
+        let bug = plan::unsaved_promotions(&versions);
+        caveats.extend(bug.map(|text| Caveat::new(Kind::ClusterAdvice, text)));
+        caveats.extend(steps.quota(&all).await.caveat(None).filter(|_| !plan.is_done()));
+        Ok(Noted::new(plan).with(caveats))
     };
     narrate(report, look).await
 }

@@ -18,6 +18,7 @@ pub use holdfast_core::salvage::{Backup, Report, Salvaged, Verdict};
 use holdfast_core::salvage::{Input, SalvageError, Source, ValueCheck};
 use holdfast_core::wal::{LogDisk, parse_segment_name};
 use holdfast_kube::layout::Layout;
+use holdfast_policies::outcome::{Caveat, Kind, Permit};
 
 use crate::database::export::{Export, ExportError, Exported};
 use crate::database::rebuild::{RebuildError, RecordSink, SourceRecord};
@@ -289,11 +290,29 @@ pub async fn backup_of(state: &StateReader, folder: &Path) -> Result<Backup, Res
     Ok(Backup { database: InputFile::open(&path, &Arc::default())?, has_exact_index })
 }
 
+/// What the result may lack. The report's own text says the same.
+pub fn caveats(report: &Report) -> Vec<Caveat> {
+    let (verdict, revision) = (report.verdict(), report.revision);
+    let partial = (verdict == Verdict::Partial).then(|| {
+        Caveat::new(Kind::SalvagePartial, "a part of the member's data is lost or doubtful")
+    });
+    let backup = report
+        .later_backup
+        .map(|later| format!("the backup has revision {later}, and the result only {revision}"));
+    let wal = report.is_wal_behind.then(|| {
+        format!(
+            "the WAL has lost its last entries, so writes may have followed revision {revision}"
+        )
+    });
+    let later = backup.into_iter().chain(wal).filter(|_| verdict != Verdict::Nothing);
+    partial.into_iter().chain(later.map(|text| Caveat::new(Kind::LaterWrites, text))).collect()
+}
+
 /// Writes the result as a snapshot file, which must not exist.
 ///
 /// # Errors
 /// See [`ExportError`]; no file is left behind.
-pub fn write(salvaged: &Salvaged, to: &Path) -> Result<Exported, RescueError> {
+pub fn write(salvaged: &Salvaged, to: &Path, _: &Permit) -> Result<Exported, RescueError> {
     let mut export = Export::begin(to, salvaged.small.clone(), None)?;
     copy_records(salvaged, &mut export)?;
     Ok(export.finish()?)
@@ -312,4 +331,23 @@ pub(crate) fn copy_records(
             value: record.raw_value,
         })?)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exact_result_falls_short_if_writes_may_have_followed_it() {
+        let found = |change: fn(&mut Report)| {
+            let mut report = Report::default();
+            report.revision = 7;
+            change(&mut report);
+            Vec::from_iter(caveats(&report).iter().map(|it| (it.kind(), it.stops())))
+        };
+        assert_eq!(found(|_| {}), []);
+        assert_eq!(found(|report| report.later_backup = Some(9)), [(Kind::LaterWrites, false)]);
+        assert_eq!(found(|report| report.is_wal_behind = true), [(Kind::LaterWrites, false)]);
+        assert_eq!(found(|report| report.lost_entries = 1), [(Kind::SalvagePartial, true)]);
+    }
 }

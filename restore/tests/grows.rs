@@ -132,7 +132,7 @@ impl Cluster {
         let report = grow(&self.request, &mut self.starter, &mut report_event).await.unwrap();
         assert_eq!(report.members.len(), 3, "{report}");
         assert_eq!(report.hash.members, 3);
-        assert!(plan(&self.request, &mut drop).await.unwrap().is_done());
+        assert!(plan(&self.request, &mut drop).await.unwrap().peek().is_done());
         events
     }
 
@@ -179,7 +179,7 @@ async fn interrupted_growth_continues() {
         holdfast_api::client::Client::connect(cluster.request.client.clone()).await.unwrap();
     let peer_urls = cluster.request.members[1].peer_urls.clone();
     client.cluster().member_add(MemberAddRequest { peer_urls, is_learner: true }).await.unwrap();
-    let planned = plan(&cluster.request, &mut drop).await.unwrap();
+    let planned = plan(&cluster.request, &mut drop).await.unwrap().peek().clone();
     let stages: Vec<(&str, Stage)> =
         planned.steps.iter().map(|step| (step.member.name.as_str(), step.stage)).collect();
     assert_eq!(stages, [("m3", Stage::Added), ("m2", Stage::Absent)]);

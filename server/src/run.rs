@@ -20,6 +20,7 @@ use crate::metrics::{Metrics, Runtime};
 use crate::version;
 use futures::future::BoxFuture;
 use serde_json::json;
+use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use supervised::{Port, Supervisor, with_pages};
@@ -67,21 +68,20 @@ pub fn run(arguments: &[String], environment: &[(String, String)], boot: Box<dyn
     let arguments = &config::without_secrets(arguments);
     let config = match reading.mode {
         Ok(Mode::Help(text)) => {
-            eprint!("{}", config::USAGE);
-            println!("{text}");
+            print(io::stderr(), config::USAGE);
+            print(io::stdout(), &format!("{text}\n"));
             return 0;
         }
         Ok(Mode::Version) => {
-            print!("{}", version::lines());
+            print(io::stdout(), &version::lines());
             return 0;
         }
         Err(ConfigError::CommandLine(why)) => {
-            eprintln!("{why}");
-            eprint!("{}", config::USAGE);
+            print(io::stderr(), &format!("{why}\n{}", config::USAGE));
             return 2;
         }
         Err(error @ ConfigError::Url { .. }) => {
-            eprintln!("{error}");
+            print(io::stderr(), &format!("{error}\n"));
             return 1;
         }
         Err(error) => {
@@ -120,6 +120,11 @@ pub fn run(arguments: &[String], environment: &[(String, String)], boot: Box<dyn
             1
         }
     }
+}
+
+/// A failed write changes nothing, as in upstream.
+fn print(mut to: impl io::Write, text: &str) {
+    let _ = to.write_all(text.as_bytes());
 }
 
 /// Ends the process by the signal that it has handled. Where that is impossible, returns the exit

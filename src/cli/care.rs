@@ -6,6 +6,7 @@ use clap::Args;
 use holdfast_agent::Config;
 use holdfast_agent::care::Inspector;
 use holdfast_agent::config::{CareConfig, Size};
+use holdfast_policies::outcome::Failure;
 use holdfast_vault::care::{Finding, Report, Severity};
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -49,7 +50,8 @@ impl ClusterArguments {
         let own = config.as_ref().filter(|_| is_configured);
         let mut care = own.map(CareConfig::of).transpose()?.unwrap_or_default();
         if let Some(path) = &self.data_dir {
-            anyhow::ensure!(path.is_dir(), "--data-dir: {} is no directory", path.display());
+            let text = format!("--data-dir: {} is no directory", path.display());
+            anyhow::ensure!(path.is_dir(), Failure::Configuration.because(text));
             care.data_dir = Some(path.clone());
         }
         care.quota = self.quota.or(care.quota);

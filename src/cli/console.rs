@@ -1,9 +1,11 @@
 //! `holdfast console`: read-only web pages for the clusters of a fleet, or for a snapshot file.
 
 use super::access::connect;
+use super::consent;
+use super::document::Document;
 use super::fleet::sources::{CHECK_EVERY, FleetSources, path_flag};
+use super::output::Stream;
 use super::{given_flags, input, runtime};
-use crate::cli::legacy::ExitCode;
 use anyhow::ensure;
 use clap::{Args, ValueEnum};
 use holdfast_agent::snapshot::import::import;
@@ -11,7 +13,7 @@ use holdfast_agent::vaults;
 use holdfast_console::{Backups, ExternalUrl, Level, Listen, Login, Server, Settings, Token};
 use holdfast_fleet::OpenVault;
 use holdfast_kube::layout::Layout;
-use holdfast_policies::outcome::Outcome;
+use holdfast_policies::outcome::{Failure, Kind, Outcome};
 use holdfast_restore::objects::keys;
 use std::io::IsTerminal;
 use std::net::SocketAddr;
@@ -79,20 +81,24 @@ enum LevelName {
     Browse,
 }
 
-pub(crate) fn run(arguments: &ConsoleArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &ConsoleArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let allowed = Duration::from_secs(1)..=CHECK_EVERY;
-    ensure!(allowed.contains(&arguments.refresh), "--refresh must be from 1s to 5m");
+    ensure!(
+        allowed.contains(&arguments.refresh),
+        Failure::Configuration.because("--refresh must be from 1s to 5m")
+    );
     let runtime = runtime()?;
     let result = runtime.block_on(async {
         let server =
-            Server::bind_behind(arguments.listen()?, arguments.external_url.clone()).await?;
+            Server::bind_behind(arguments.listen(outcome)?, arguments.external_url.clone()).await?;
         let (settings, backups) = (arguments.settings()?, arguments.backups(outcome).await?);
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
+        consent::show(outcome);
         match &arguments.token_file {
             Some(path) => {
                 errln!("Open this address, and log in with the token in {}:", path.display());
-                println!("{}", server.url());
+                Stream::Output.line(&server.url());
             }
             None => offer_links(server.url(), server.login())?,
         }
@@ -101,7 +107,7 @@ pub(crate) fn run(arguments: &ConsoleArguments, outcome: &Outcome) -> anyhow::Re
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(Document::none())
     });
     // A thread may still be reading a vault.
     runtime.shutdown_background();
@@ -110,7 +116,9 @@ pub(crate) fn run(arguments: &ConsoleArguments, outcome: &Outcome) -> anyhow::Re
 
 /// Prints a link, and another whenever Enter is pressed.
 fn offer_links(url: String, login: Arc<Login>) -> anyhow::Result<()> {
-    let print = move || login.new_link(super::now_ms()).map(|path| println!("{url}{}", *path));
+    let print = move || {
+        login.new_link(super::now_ms()).map(|path| Stream::Output.line(&format!("{url}{}", *path)))
+    };
     errln!("Open this link. It logs in once, within 15 minutes:");
     print()?;
     // Reading the terminal would stop a process in the background.
@@ -125,9 +133,9 @@ fn offer_links(url: String, login: Arc<Login>) -> anyhow::Result<()> {
 }
 
 impl ConsoleArguments {
-    fn listen(&self) -> anyhow::Result<Listen> {
+    fn listen(&self, outcome: &Outcome) -> anyhow::Result<Listen> {
         let token = |path: &Path| {
-            vaults::exposure(path).inspect(|text| errln!("Warning: {text}"));
+            vaults::exposure(path).inspect(|text| outcome.add(Kind::KeyFileExposed, text));
             Token::read(path)
         };
         Ok(Listen {
@@ -163,7 +171,7 @@ impl ConsoleArguments {
         let Some(path) = &self.file else {
             return Ok(Backups::Fleet(self.sources.start(Some(self.refresh), outcome)?));
         };
-        let imported = import(path, &std::env::temp_dir()).await?.legacy();
+        let imported = outcome.take(import(path, &std::env::temp_dir()).await?);
         let summary = input::summary(path, &imported);
         errln!("{summary}");
         let opened = OpenVault { vault: imported.vault, flags: path_flag("--file", Some(path))? };

@@ -2,12 +2,12 @@
 
 use super::care::{self, ClusterArguments, Target};
 use super::contract::Output;
+use super::document::Document;
 use super::{access, now_ms, runtime};
-use crate::cli::legacy::ExitCode;
 use clap::Args;
 use holdfast_agent::care::Doctor;
 use holdfast_agent::{Config, vaults};
-use holdfast_policies::outcome::Outcome;
+use holdfast_policies::outcome::{Caveat, Failure, Kind, Outcome};
 use holdfast_restore::text;
 use holdfast_vault::care::{Report, Severity};
 use holdfast_vault::{agents, status};
@@ -31,7 +31,7 @@ pub(crate) struct DoctorArguments {
     cluster: ClusterArguments,
 }
 
-pub(crate) fn run(arguments: &DoctorArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &DoctorArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let Target { inspector, config, is_configured } = arguments.cluster.resolve()?;
     let (mut doctor, runtime) = (Doctor::new(inspector), runtime()?);
     let report = runtime.block_on(async {
@@ -43,11 +43,12 @@ pub(crate) fn run(arguments: &DoctorArguments, outcome: &Outcome) -> anyhow::Res
     });
     // A thread may still wait for a file server.
     runtime.shutdown_background();
-    match arguments.output {
-        Output::Json => crate::cli::legacy::set(care::as_json(&report)),
-        Output::Table => print(&report),
+    if arguments.output == Output::Table {
+        print(&report);
     }
-    Ok(if report.needs().next().is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    outcome.extend_shown(report.needs().map(|found| Caveat::new(Kind::CheckFailed, found)));
+    let silence = doctor.silence().map(|why| Failure::EtcdUnreachable.because(why));
+    Ok(Document::object(care::as_json(&report)).failed_with(silence))
 }
 
 /// Takes over what only the agents can know.

@@ -3,16 +3,19 @@
 mod diff;
 
 use super::access::VaultArguments;
+use super::consent::{self, Consent};
 use super::contract::Output;
-use super::point::parse_past_time;
+use super::document::Document;
+use super::output::Stream;
+use super::point::{PointArguments, parse_past_time};
 use super::{runtime, table::Table};
-use crate::cli::legacy::ExitCode;
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use holdfast_policies::moment::Moment;
-use holdfast_policies::outcome::Outcome;
+use holdfast_policies::outcome::{Failure, Kind, Outcome, Permit};
 use holdfast_restore::control_plane::coverage::StoredNodes;
 use holdfast_restore::text;
+use holdfast_vault::Vault;
 use holdfast_vault::access::sha256;
 use holdfast_vault::format::hex;
 use holdfast_vault::ownership::create_private_folders;
@@ -21,6 +24,8 @@ use serde_json::{Value, json};
 use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+
+const NO_FILES: &str = "the vault has no files of nodes; `controlPlane:` in agent.yaml stores them";
 
 /// Commands for the files.
 #[derive(Subcommand)]
@@ -68,13 +73,8 @@ pub(crate) struct Which {
 }
 
 impl Which {
-    /// The versions, and the exit code.
-    async fn read(&self) -> anyhow::Result<(Vec<NodeFiles>, ExitCode)> {
-        let vault = self
-            .vault
-            .resolve(crate::cli::legacy::outcome())?
-            .open(crate::cli::legacy::outcome())
-            .await?;
+    /// The versions that can be read.
+    async fn read(&self, vault: &Vault, outcome: &Outcome) -> anyhow::Result<Vec<NodeFiles>> {
         let StoredNodes { current: mut nodes, mut unreadable } = match &self.time {
             Some(time) => {
                 let time_ms = time.timestamp().as_millisecond();
@@ -88,50 +88,49 @@ impl Which {
         nodes.retain(|it| is_wanted(&it.node));
         unreadable.retain(|it| is_wanted(&it.0) || self.time.is_some());
         for (name, error) in &unreadable {
-            errln!("DAMAGED: the files of {name} cannot be read: {error}");
+            let text = format!("the files of {name} cannot be read: {error}");
+            outcome.add(Kind::NodeFilesDamaged, text);
         }
-        match (nodes.is_empty() && unreadable.is_empty(), names.is_empty()) {
-            (false, _) => Ok((nodes, u8::from(!unreadable.is_empty()).into())),
-            (_, false) => bail!("the vault has no files of that node, only of {names}"),
-            _ if self.time.is_some() => bail!("the vault has no files from that time or before"),
-            _ => {
-                bail!("the vault has no files of nodes; `controlPlane:` in agent.yaml stores them")
-            }
-        }
+        let missing = match (nodes.is_empty() && unreadable.is_empty(), names.is_empty()) {
+            (false, _) => return Ok(nodes),
+            (_, false) => &format!("the vault has no files of that node, only of {names}"),
+            _ if self.time.is_some() => "the vault has no files from that time or before",
+            _ => NO_FILES,
+        };
+        Err(Failure::NotFound.because(missing).into())
     }
 }
 
-pub(crate) fn run(command: FilesCommand, outcome: &Outcome) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(command: FilesCommand, outcome: &Outcome) -> anyhow::Result<Document> {
     match command {
-        FilesCommand::Ls { which, output } => {
-            let (nodes, code) = runtime()?.block_on(which.read())?;
-            match output {
-                Output::Json => {
-                    crate::cli::legacy::set(Value::from_iter(nodes.iter().map(as_json)))
-                }
-                Output::Table => nodes.iter().for_each(print),
+        FilesCommand::Ls { which, output } => runtime()?.block_on(async {
+            let vault = which.vault.resolve(outcome)?.open(outcome).await?;
+            let nodes = which.read(&vault, outcome).await?;
+            if output == Output::Table {
+                nodes.iter().for_each(print);
             }
-            Ok(code)
-        }
-        FilesCommand::Extract { directory, which } => {
-            let (nodes, code) = runtime()?.block_on(which.read())?;
-            extract(&nodes, &directory)?;
+            Ok(Document::plain(nodes.iter().map(as_json).collect()))
+        }),
+        FilesCommand::Extract { directory, which } => runtime()?.block_on(async {
+            let vault =
+                which.vault.resolve(outcome)?.open_for(&PointArguments::default(), outcome).await?;
+            let nodes = which.read(&vault, outcome).await?;
+            extract(&nodes, &directory, &consent::permit(outcome, Consent::Implied)?)?;
             let count = text::count(nodes.iter().map(|it| it.files.len()).sum::<usize>(), "file");
             outln!("Wrote {count} to {}. They hold the cluster's keys.", directory.display());
-            Ok(code)
-        }
-        FilesCommand::Diff(arguments) => runtime()?.block_on(diff::run(&arguments)),
+            let nodes = Value::from_iter(nodes.iter().map(as_json));
+            Ok(Document::object(json!({"directory": directory.to_string_lossy(), "nodes": nodes})))
+        }),
+        FilesCommand::Diff(arguments) => runtime()?.block_on(diff::run(&arguments, outcome)),
         FilesCommand::Restore(arguments) => super::recover::restore_files(arguments),
         FilesCommand::Forget { node, vault } => runtime()?.block_on(async {
-            let commit = vault
-                .resolve(crate::cli::legacy::outcome())?
-                .open_to_write(crate::cli::legacy::outcome())
-                .await?
-                .forget_files(&node)
-                .await?;
-            let commit = commit.with_context(|| format!("the vault has no files of {node:?}"))?;
+            let commit =
+                vault.resolve(outcome)?.open_to_write(outcome).await?.forget_files(&node).await?;
+            let missing =
+                || Failure::NotFound.because(format!("the vault has no files of {node:?}"));
+            let commit = commit.ok_or_else(missing)?;
             outln!("Forgot {node} (commit {commit}). If its agent runs, it stores them again.");
-            Ok(ExitCode::SUCCESS)
+            Ok(Document::object(json!({"node": node, "commit": commit})))
         }),
     }
 }
@@ -165,11 +164,11 @@ fn print(node: &NodeFiles) {
     }
     outln!("{}, unchanged since {}\n{table}", node.node, text::time(node.taken_ms));
     node.omitted.iter().for_each(|it| outln!("Not stored: {}: {}", it.path, it.reason));
-    println!();
+    Stream::for_people().line("");
 }
 
 /// The directory is new and private, and gets no links, so no path leads out of it.
-fn extract(nodes: &[NodeFiles], directory: &Path) -> anyhow::Result<()> {
+fn extract(nodes: &[NodeFiles], directory: &Path, _: &Permit) -> anyhow::Result<()> {
     let made = std::fs::DirBuilder::new().mode(0o700).create(directory);
     made.with_context(|| format!("cannot create {}", directory.display()))?;
     for node in nodes {

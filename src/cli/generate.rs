@@ -1,8 +1,9 @@
 //! `holdfast generate`: man pages and shell completions, made from the definition of the command
 //! line.
 
+use super::document::Document;
+use super::output;
 use super::{help, reference};
-use crate::cli::legacy::ExitCode;
 use anyhow::Context;
 use clap::Args;
 use clap_complete::Shell;
@@ -32,7 +33,7 @@ pub(crate) struct GenerateArguments {
 }
 
 /// Writes all that was asked for.
-pub(crate) fn run(arguments: &GenerateArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &GenerateArguments, _: &Outcome) -> anyhow::Result<Document> {
     if let Some(directory) = &arguments.man {
         std::fs::create_dir_all(directory)
             .and_then(|()| clap_mangen::generate_to(help::command(), directory))
@@ -55,14 +56,17 @@ pub(crate) fn run(arguments: &GenerateArguments, outcome: &Outcome) -> anyhow::R
             write_completion(shell, file)?;
         }
     }
-    Ok(ExitCode::SUCCESS)
+    let places = [&arguments.man, &arguments.reference].into_iter().chain(files.map(|it| it.1));
+    let written = Vec::from_iter(places.flatten().map(|path| path.to_string_lossy()));
+    Ok(Document::object(serde_json::json!({"written": written})))
 }
 
 fn write_completion(shell: Shell, file: &Path) -> anyhow::Result<()> {
     let mut text = Vec::new();
     clap_complete::generate(shell, &mut help::command(), "holdfast", &mut text);
-    if super::output::takes_stdout(file)? {
-        return Ok(crate::cli::legacy::written(std::io::stdout().write_all(&text))?);
+    if output::takes_stdout(file)? {
+        let mut out = output::data();
+        return Ok(out.write_all(&text).and_then(|()| out.flush())?);
     }
     std::fs::write(file, text).with_context(|| format!("cannot write {}", file.display()))
 }

@@ -1,17 +1,20 @@
 //! `holdfast grow`: adds members to a running cluster and prints the command that starts each.
 
+use super::consent::{self, Consent};
+use super::document::Document;
+use super::output::Stream;
 use super::restore::member::TlsArguments;
 use super::runtime;
-use crate::cli::legacy::ExitCode;
-use anyhow::{Context, bail};
+use anyhow::bail;
 use clap::Args;
 use holdfast_agent::etcd::survey::{client_config, read_password};
 use holdfast_api::client::{ClientConfig, Pem, Tls};
-use holdfast_policies::outcome::Outcome;
+use holdfast_policies::outcome::{Failure, Kind, Outcome};
 use holdfast_restore::grow::{
-    self, AskOperator, GrowDeadlines, GrowRequest, MemberStart, NewMember,
+    self, AskOperator, GrowDeadlines, GrowEvent, GrowRequest, MemberStart, NewMember,
 };
 use holdfast_restore::node::Node;
+use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -93,7 +96,8 @@ impl EtcdArguments {
                 .map(|(cert, key)| (Pem::File(cert), Pem::File(key)));
             config = config.with_tls(tls);
         } else if self.cert.is_some() {
-            bail!("--cert and --key need --cacert, which verifies the server's certificate");
+            let text = "--cert and --key need --cacert, which verifies the server's certificate";
+            bail!(Failure::Configuration.because(text));
         }
         if let (Some(user), Some(file)) = (&self.user, &self.password_file) {
             config = config.with_credentials(user, &read_password(file)?);
@@ -113,12 +117,13 @@ impl GrowArguments {
             Some(path) => Some(holdfast_agent::Config::load(path)?),
             None => super::access::default_config()?,
         };
-        let config = config.context("give --endpoints with the client URL of a running member")?;
+        let text = "give --endpoints with the client URL of a running member";
+        let config = config.ok_or_else(|| Failure::Configuration.because(text))?;
         Ok(client_config(&config.etcd)?)
     }
 }
 
-pub(crate) fn run(arguments: &GrowArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &GrowArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let (client, members) = (arguments.connection()?, members(arguments)?);
     for member in &members {
         super::urls::check_peer_urls(&member.peer_urls, &member.client_urls, &client.endpoints)?;
@@ -129,17 +134,31 @@ pub(crate) fn run(arguments: &GrowArguments, outcome: &Outcome) -> anyhow::Resul
         deadlines: GrowDeadlines { appear: arguments.wait, ..GrowDeadlines::default() },
     };
     runtime()?.block_on(async {
-        let report = &mut |event| outln!("  {event}");
-        outln!("{}\n", grow::plan(&request, report).await?);
-        if arguments.plan_only {
-            return Ok(ExitCode::SUCCESS);
-        }
-        let tls = arguments.tls.files(Node::inspect(Path::new("/")).tls());
-        let mut starter =
-            AskOperator(|start: &MemberStart| println!("\n{}\n", start.instructions(&tls)));
-        let report = grow::grow(&request, &mut starter, report).await?;
-        outln!("\n{report}");
-        Ok(ExitCode::SUCCESS)
+        let report = &mut |event: GrowEvent| match event {
+            GrowEvent::PeerUrlUnchecked { .. } => {
+                outcome.add(Kind::NewMemberSettings, event);
+                consent::show(outcome);
+            }
+            event => outln!("  {event}"),
+        };
+        let plan = outcome.take(grow::plan(&request, report).await?);
+        outln!("{plan}\n");
+        let carried_out = async {
+            let consent = if arguments.plan_only { Consent::Unattended } else { Consent::Implied };
+            let permit = consent::permit(outcome, consent)?;
+            if arguments.plan_only {
+                return anyhow::Ok(None);
+            }
+            let tls = arguments.tls.files(Node::inspect(Path::new("/")).tls());
+            let mut starter = AskOperator(|start: &MemberStart| {
+                Stream::for_people().line(&format!("\n{}\n", start.instructions(&tls)));
+            });
+            Ok(Some(grow::grow(&request, &mut starter, report).await?))
+        };
+        let ended = carried_out.await;
+        let result = ended.as_ref().ok().and_then(Option::as_ref);
+        result.inspect(|result| outln!("\n{result}"));
+        Ok(Document::object(json!({"plan": plan, "result": result})).failed_with(ended.err()))
     })
 }
 
@@ -155,10 +174,8 @@ fn members(arguments: &GrowArguments) -> anyhow::Result<Vec<NewMember>> {
     for text in &arguments.client_urls {
         let (name, url) = pair("--client-url", text)?;
         let member = members.iter_mut().find(|member| member.name == name);
-        member
-            .with_context(|| format!("--client-url {text}: there is no --add for member {name}"))?
-            .client_urls
-            .push(url);
+        let text = format!("--client-url {text}: there is no --add for member {name}");
+        member.ok_or_else(|| Failure::Usage.because(text))?.client_urls.push(url);
     }
     Ok(members)
 }
@@ -168,6 +185,8 @@ fn pair(flag: &str, text: &str) -> anyhow::Result<(String, String)> {
         Some((name, url)) if !name.is_empty() && url.contains("://") => {
             Ok((name.to_owned(), url.to_owned()))
         }
-        _ => bail!("{flag} {text}: expected name=URL, for example cp2=https://10.0.0.2:2380"),
+        _ => bail!(Failure::Usage.because(format!(
+            "{flag} {text}: expected name=URL, for example cp2=https://10.0.0.2:2380"
+        ))),
     }
 }

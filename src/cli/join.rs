@@ -3,15 +3,17 @@
 //! The process becomes the bundled server, and a thread beside it has it promoted and compares its
 //! data. Whatever can be checked is checked before the cluster is changed.
 
+use super::consent::{self, Consent};
+use super::document::Document;
 use super::grow::EtcdArguments;
+use super::output::Stream;
 use super::progress::{self, Progress};
 use super::restore::member::TlsArguments;
-use super::{now_ms, runtime, server};
-use crate::cli::legacy::ExitCode;
+use super::{Ended, now_ms, runtime, server};
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use holdfast_core::bootstrap::MemberDirs;
-use holdfast_policies::outcome::Outcome;
+use holdfast_policies::outcome::{Caveat, Failure, Kind, Outcome};
 use holdfast_restore::grow::join::Join;
 use holdfast_restore::grow::{ClusterQuota, GrowError, GrowEvent, MemberStart, NewMember};
 use holdfast_restore::node::Node;
@@ -28,6 +30,7 @@ use holdfast_server::member::Member;
 use holdfast_server::metrics::Metrics;
 use holdfast_server::run::{Boot, Started};
 use holdfast_server::tls::ServerTls;
+use serde_json::json;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -109,58 +112,90 @@ impl Launch<'_> {
     }
 
     /// Finds mistakes in the server's flags and certificates.
-    fn check(&self, alone: &MemberStart) -> anyhow::Result<Box<Config>> {
+    fn check(&self, alone: &MemberStart, outcome: &Outcome) -> anyhow::Result<Box<Config>> {
         let command = self.command(alone);
         if command.iter().any(|word| word.starts_with(PLACEHOLDER)) {
-            bail!(
+            bail!(Failure::Configuration.because(
                 "the URLs are https, but there are no certificates in /etc/kubernetes/pki/etcd: \
                  give --cert-file, --key-file and --trusted-ca-file, and the same with --peer-"
-            );
+            ));
         }
         if [&as_variables(&command), &self.variables]
             .iter()
             .any(|it| it.get("ETCD_CONFIG_FILE").is_some())
         {
-            bail!(
+            bail!(Failure::Configuration.because(
                 "a configuration file would replace the flags that make the server join; give its \
                  settings as flags after --"
-            );
+            ));
         }
         let config = self.variables.beside(&command).config(&command[1..])?;
         if config.force_new_cluster || self.unit.as_ref().is_some_and(|unit| unit.force_new_cluster)
         {
-            bail!(
-                "force-new-cluster is set by a flag, a variable or {UNIT_SETTINGS}; at its next start \
-                 the member would split the cluster"
-            );
+            bail!(Failure::Refused.because(format!("force-new-cluster is set by a flag, a variable or {UNIT_SETTINGS}; at its next start \
+                 the member would split the cluster")));
         }
         for tls in [&config.client_tls, &config.peer_tls].into_iter().filter(|tls| !tls.is_empty())
         {
             ServerTls::new(tls)?;
         }
         for (name, value) in self.variables.overridden(&command) {
-            errln!("warning: {name} is not used; the value is {value}");
+            let text = format!("{name} is not used; the value is {value}");
+            outcome.add(Kind::NewMemberSettings, text);
         }
         Ok(config)
     }
 
-    /// Warns of a quota that is not the cluster's, and of a unit that would start another member.
-    fn warn(&self, config: &Config, quota: &ClusterQuota) {
-        let given = Some(config.quota_backend_bytes).filter(|bytes| *bytes != 0);
-        quota.warning(given).iter().for_each(|warning| errln!("warning: {warning}"));
-        let Some(unit) = &self.unit else { return };
-        if (&unit.data_dir, &unit.wal_dir) != (&config.data_dir, &config.wal_dir) {
-            errln!("warning: {UNIT_SETTINGS} gives the unit other directories than these");
-        }
-        if let Some(bytes) =
-            given.or(quota.flag_value()).filter(|it| *it != unit.quota_backend_bytes)
-        {
-            errln!("warning: {UNIT_SETTINGS} lacks ETCD_QUOTA_BACKEND_BYTES={bytes}");
-        }
+    /// The join as it begins with `start`, and the server's command line for it.
+    fn finishing(
+        &self,
+        join: &Arc<Join>,
+        (id, start): (u64, MemberStart),
+        config: &Config,
+    ) -> (Finishing, Vec<String>) {
+        let quota_bytes = join.quota.flag_value().filter(|_| config.quota_backend_bytes == 0);
+        let command = self.command(&MemberStart { quota_bytes, ..start });
+        let finishing = Finishing {
+            join: Arc::clone(join),
+            id,
+            snap_dir: MemberDirs::new(&config.data_dir, config.wal_dir.as_deref()).snap(),
+            printed: with_absolute_paths(self.variables.completed(&command)),
+            has_variables: self.variables.set_any_flag(),
+        };
+        (finishing, command)
     }
 }
 
-pub(crate) fn run(arguments: &JoinArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
+/// A quota that is not the cluster's, and a `unit` that would start another member. With
+/// `then_stop` the unit takes over at once, so its settings are a step that remains.
+fn caveats(
+    config: &Config,
+    quota: &ClusterQuota,
+    unit: Option<&Config>,
+    then_stop: bool,
+) -> Vec<Caveat> {
+    let given = Some(config.quota_backend_bytes).filter(|bytes| *bytes != 0);
+    let mut all = Vec::from_iter(quota.caveat(given));
+    let Some(unit) = unit else { return all };
+    let kind = if then_stop { Kind::UnitDiffers } else { Kind::NewMemberSettings };
+    if (&unit.data_dir, &unit.wal_dir) != (&config.data_dir, &config.wal_dir) {
+        let text = format!(
+            "{UNIT_SETTINGS} gives the unit other directories than these; correct it \
+             before you start the unit"
+        );
+        all.push(Caveat::new(kind, text));
+    }
+    if let Some(bytes) = given.or(quota.flag_value()).filter(|it| *it != unit.quota_backend_bytes) {
+        let text = format!(
+            "{UNIT_SETTINGS} lacks ETCD_QUOTA_BACKEND_BYTES={bytes}; add it before you start \
+             the unit"
+        );
+        all.push(Caveat::new(kind, text));
+    }
+    all
+}
+
+pub(crate) fn run(arguments: &JoinArguments, outcome: &Outcome) -> anyhow::Result<Ended> {
     server::keep_returning_memory();
     let JoinArguments { name, peer_urls, client_urls, .. } = arguments;
     let (name, peer_urls, client_urls) = (name.clone(), peer_urls.clone(), client_urls.clone());
@@ -173,7 +208,7 @@ pub(crate) fn run(arguments: &JoinArguments, outcome: &Outcome) -> anyhow::Resul
         unit => unit.context("no --data-dir is given")?,
     };
     let launch = Launch { arguments, variables, unit, tls };
-    let config = launch.check(&MemberStart::of(&member, 0, &[]))?;
+    let config = launch.check(&MemberStart::of(&member, 0, &[]), outcome)?;
     let dirs = MemberDirs::new(&config.data_dir, config.wal_dir.as_deref());
     let (runtime, has_quota) = (runtime()?, config.quota_backend_bytes != 0);
     let report = &mut |event| outln!("  {event}");
@@ -181,30 +216,37 @@ pub(crate) fn run(arguments: &JoinArguments, outcome: &Outcome) -> anyhow::Resul
     if client.tls.is_none()
         && config.advertise_client_urls.iter().all(|url| url.to_string().starts_with("https:"))
     {
-        bail!("the member's client URL is https, so comparing its data needs --cacert");
+        let text = "the member's client URL is https, so comparing its data needs --cacert";
+        bail!(Failure::Configuration.because(text));
     }
     let plan = Join::plan(client, member, (&dirs, has_quota), now_ms(), report);
     let join = Arc::new(runtime.block_on(plan)?);
     runtime.block_on(check_ports(&config)).context("the member could not open its ports")?;
     outln!("{join}\n  data directory: {}\n", dirs.data().display());
-    launch.warn(&config, &join.quota);
+    outcome.extend(caveats(&config, &join.quota, launch.unit.as_deref(), arguments.then_stop));
+    let consent = if arguments.dry_run { Consent::Unattended } else { Consent::Implied };
+    let permit = consent::permit(outcome, consent)?;
+    let mut fields = json!({
+        "name": arguments.name,
+        "data_dir": dirs.data().to_string_lossy(),
+        "id": null,
+        "command": null,
+    });
     if arguments.dry_run {
-        return Ok(ExitCode::SUCCESS);
+        return Ok(Ended::Own(Ok(Document::object(fields))));
     }
-    let failure = match runtime.block_on(join.add(report)) {
+    let failure = match runtime.block_on(join.add(report, &permit)) {
         Err(error) => error.into(),
-        Ok((id, start)) => {
-            let quota_bytes = join.quota.flag_value().filter(|_| !has_quota);
-            let command = launch.command(&MemberStart { quota_bytes, ..start });
-            let finishing = Finishing {
-                join: Arc::clone(&join),
-                id,
-                snap_dir: dirs.snap(),
-                printed: with_absolute_paths(launch.variables.completed(&command)),
-                has_variables: launch.variables.set_any_flag(),
-            };
+        Ok(added) => {
+            fields["id"] = json!(added.1.id);
+            let (finishing, command) = launch.finishing(&join, added, &config);
+            fields["command"] = json!(finishing.printed);
             match serve(finishing, &command, &launch, &runtime) {
-                Some(code) => return Ok(code),
+                Some(0) => return Ok(Ended::Own(Ok(Document::object(fields)))),
+                Some(1) => bail!(
+                    "the member has joined, but its server has failed; the lines above say why"
+                ),
+                Some(of_signal) => return Ok(Ended::Tool(of_signal)),
                 None if join.has_vote() => bail!(
                     "the member has its vote, but the last check has not passed; the lines above say \
                      why. Until it runs again, the cluster lacks a voter"
@@ -215,7 +257,7 @@ pub(crate) fn run(arguments: &JoinArguments, outcome: &Outcome) -> anyhow::Resul
     };
     progress::hide();
     match runtime.block_on(join.withdraw(report)) {
-        Ok(outcome) => outcome.iter().for_each(|sentence| outln!("{sentence}")),
+        Ok(fate) => fate.iter().for_each(|sentence| outln!("{sentence}")),
         Err(error) => errln!(
             "cannot take the join back: {error}\nIf `holdfast ctl member list` shows the learner, \
              remove it, or run this again."
@@ -230,7 +272,7 @@ fn serve(
     command: &[String],
     launch: &Launch<'_>,
     runtime: &tokio::runtime::Runtime,
-) -> Option<ExitCode> {
+) -> Option<u8> {
     let mut variables = launch.variables.clone();
     // The server's usual lines would push the progress off the screen.
     if std::io::stderr().is_terminal() && variables.get("ETCD_LOG_LEVEL").is_none() {
@@ -328,7 +370,9 @@ impl Finishing {
                 outln!("  (without the ETCD_… variables of this shell: the flags repeat them)");
             }
             outln!("or as holdfast-server.service, with these lines in {UNIT_SETTINGS}:");
-            as_variables(&self.printed).lines().for_each(|line| println!("  {line}"));
+            for line in as_variables(&self.printed).lines() {
+                Stream::for_people().line(&format!("  {line}"));
+            }
         }
         outcome
     }
@@ -347,4 +391,24 @@ fn tls_of(variables: &Variables, known: TlsFiles) -> TlsFiles {
         Some(Certificate { cert: file("CERT")?, key: file("KEY")?, trusted_ca: file("TRUSTED_CA") })
     };
     TlsFiles { client: side("ETCD_").or(known.client), peer: side("ETCD_PEER_").or(known.peer) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_unit_with_other_settings_is_a_remaining_step_if_it_takes_over() {
+        let config =
+            |dir: &str| Variables(Vec::new()).config(&[format!("--data-dir={dir}")]).unwrap();
+        let (own, other) = (config("/a"), config("/b"));
+        let kinds = |unit: &Config, bytes: i64, then_stop: bool| {
+            let quota = ClusterQuota { database_bytes: 1, bytes: Some(bytes) };
+            Vec::from_iter(caveats(&own, &quota, Some(unit), then_stop).iter().map(Caveat::kind))
+        };
+        assert_eq!(kinds(&own, 2 << 30, true), []);
+        assert_eq!(kinds(&own, 8 << 30, true), [Kind::UnitDiffers]);
+        assert_eq!(kinds(&other, 2 << 30, true), [Kind::UnitDiffers]);
+        assert_eq!(kinds(&other, 2 << 30, false), [Kind::NewMemberSettings]);
+    }
 }

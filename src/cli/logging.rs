@@ -30,7 +30,7 @@ enum Format {
     Json,
 }
 
-/// Starts logging. An invalid filter is replaced by `info`, with a warning. `configured` comes from
+/// Starts logging. An invalid filter is replaced by `info`, and logged. `configured` comes from
 /// the agent's configuration; only then may it be called again.
 pub(crate) fn start(arguments: &LogArguments, configured: Option<&LogConfig>) {
     static RUNNING: OnceLock<reload::Handle<Lines, Registry>> = OnceLock::new();
@@ -63,6 +63,6 @@ pub(crate) fn start(arguments: &LogArguments, configured: Option<&LogConfig>) {
         tracing_subscriber::registry().with(lines).init();
     }
     if let Some(complaint) = complaint {
-        tracing::warn!(filter = wanted, %complaint, "invalid log filter; using `info`");
+        tracing::info!(filter = wanted, %complaint, "invalid log filter; using `info`");
     }
 }

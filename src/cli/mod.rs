@@ -211,7 +211,9 @@ pub(crate) fn dispatch(arguments: Arguments, outcome: &Outcome) -> Ended {
         Command::Revert(arguments) => revert::run(&arguments, outcome),
         Command::Undo(arguments) => restore::undo(&arguments, outcome),
         Command::Grow(arguments) => grow::run(&arguments, outcome),
-        Command::Join(arguments) => join::run(&arguments, outcome),
+        Command::Join(arguments) => {
+            return join::run(&arguments, outcome).unwrap_or_else(|error| Ended::Own(Err(error)));
+        }
         Command::Drill(arguments) => drill::run(&arguments, outcome),
         Command::Drills(arguments) => drills::run(&arguments, outcome),
         Command::Run(arguments) => run::run(&arguments, &log, outcome),

@@ -2,21 +2,30 @@
 
 use super::access::{CredentialsArgument, connect};
 use super::care::{ClusterArguments, Target};
+use super::consent::{self, Consent};
+use super::document::Document;
+use super::failure;
 use super::{now_ms, runtime};
-use crate::cli::legacy::ExitCode;
-use crate::cli::legacy::confirm;
+use holdfast_policies::outcome::{Kind, Outcome};
+use serde_json::json;
+
 use anyhow::{Context, anyhow};
 use clap::Args;
 use holdfast_agent::care::reclaim::{Backup, Error, Plan, Reclaim};
 use holdfast_agent::daemon::run::once_for_reclaim;
 use holdfast_agent::report::state::Lock;
 use holdfast_agent::snapshot::RoundReport;
-use holdfast_agent::{Config, Outcome, Parts, vaults};
+use holdfast_agent::{Config, Parts, vaults};
 use holdfast_vault::agents;
+
+const NO_VAULT: &str =
+    "without a vault there is no backup, and during NOSPACE no lock against other runs";
 
 /// Arguments of `holdfast reclaim`.
 #[derive(Args)]
-#[command(after_help = "It deletes no key. Exit code 1: a step has failed, or etcd is still full.")]
+#[command(
+    after_help = "It deletes no key. Exit code 1: a step has failed or is risky, or etcd is still full."
+)]
 pub(crate) struct ReclaimArguments {
     /// Print the plan and change nothing
     #[arg(long)]
@@ -33,10 +42,7 @@ pub(crate) struct ReclaimArguments {
     cluster: ClusterArguments,
 }
 
-pub(crate) fn run(
-    arguments: &ReclaimArguments,
-    outcome: &holdfast_policies::outcome::Outcome,
-) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &ReclaimArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let Target { mut inspector, mut config, .. } = arguments.cluster.resolve()?;
     let spool = config.as_ref().map(|config| config.spool_directory().to_owned());
     let spool = spool.filter(|path| path.is_dir()).unwrap_or_else(std::env::temp_dir);
@@ -52,36 +58,51 @@ pub(crate) fn run(
             inspector.learn_rooms(&agents::read(vault.access()).await?, now_ms());
             backup = Some(Backup::new(config, vault, round(config)).map_err(|why| anyhow!(why))?);
         }
-        let mut reclaim = Reclaim::new(inspector, spool, &|step| outln!("{step}"));
-        let plan = reclaim.plan().await.map_err(|why| anyhow!("nothing was changed: {why}"))?;
-        print(&plan, backup.is_some());
-        if !plan.steps().is_empty() {
-            if arguments.dry_run {
-                return Ok(ExitCode::SUCCESS);
+        let mut reclaim = Reclaim::new(inspector, spool, &|step| outln!("{step}"), outcome);
+        let unchanged = |why: Error| {
+            failure::reword(&anyhow!(why), |why| format!("nothing was changed: {why}"))
+        };
+        let plan = outcome.take(reclaim.plan().await.map_err(unchanged)?);
+        let steps = print(&plan, backup.is_some());
+        if plan.frees_space() && backup.is_none() {
+            outcome.add(Kind::ReclaimUnchecked, NO_VAULT);
+        }
+        let carried_out = async {
+            // Without a step, the run only checks that etcd has room.
+            let asks_nothing = arguments.yes || arguments.dry_run || steps.is_empty();
+            let permit = consent::permit(outcome, Consent::unless(asks_nothing, "Go on?"))?;
+            if arguments.dry_run && !steps.is_empty() {
+                return anyhow::Ok(None);
             }
-            confirm("Go on?", arguments.yes)?;
-        }
-        outln!("{}.", reclaim.run(&plan, backup).await.map_err(|why| anyhow!(why))?);
-        // Without a daemon, `status` would go on showing what the first backup has found.
-        if let Some(config) = config.as_ref().filter(|_| !plan.steps().is_empty())
-            && Lock::take(&config.state_directory).map(drop).is_ok()
-            && let Err(error) = round(config).await
-        {
-            errln!("Warning: `holdfast status` is outdated until the next backup: {error}");
-        }
-        Ok(ExitCode::SUCCESS)
+            let summary = reclaim.run(&plan, backup, &permit).await.map_err(|why| anyhow!(why))?;
+            outln!("{summary}.");
+            // Without a daemon, `status` would go on showing what the first backup has found.
+            if let Some(config) = config.as_ref().filter(|_| !steps.is_empty())
+                && Lock::take(&config.state_directory).map(drop).is_ok()
+                && let Err(error) = round(config).await
+            {
+                let text = format!("`holdfast status` is outdated until the next backup: {error}");
+                outcome.add(Kind::StatusOutdated, text);
+            }
+            Ok(Some(summary))
+        };
+        let ended = carried_out.await;
+        let fields =
+            json!({"steps": steps, "live_data": plan.live_data, "result": ended.as_ref().ok()});
+        Ok(Document::object(fields).failed_with(ended.err()))
     })
 }
 
 async fn round(config: &Config) -> Result<RoundReport, Error> {
     let (_never, signals) = tokio::sync::mpsc::channel(1);
     match once_for_reclaim(config.clone(), Parts::new(connect()), signals).await? {
-        Outcome::Round(report) => Ok(*report),
-        Outcome::Stopped => Err("the backup was stopped".into()),
+        holdfast_agent::Outcome::Round(report) => Ok(*report),
+        holdfast_agent::Outcome::Stopped => Err("the backup was stopped".into()),
     }
 }
 
-fn print(plan: &Plan, has_vault: bool) {
+/// Prints the plan, and gives its steps.
+fn print(plan: &Plan, has_vault: bool) -> Vec<String> {
     let mut steps = plan.steps();
     if plan.frees_space() && has_vault {
         steps.insert(0, "Take a backup.".to_owned());
@@ -91,10 +112,5 @@ fn print(plan: &Plan, has_vault: bool) {
         outln!("  {number}. {step}");
     }
     plan.live_data.iter().filter(|_| !steps.is_empty()).for_each(|text| outln!("{text}."));
-    if plan.frees_space() && !has_vault {
-        outln!(
-            "Warning: without a vault there is no backup, and during NOSPACE no lock against other runs."
-        );
-    }
-    plan.risks.iter().chain(&plan.doubts).for_each(|text| outln!("Warning: {text}."));
+    steps
 }

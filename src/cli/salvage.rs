@@ -1,25 +1,26 @@
 //! `holdfast salvage`: says what is wrong with a member's files, and saves what they hold.
 
 use super::access::DEFAULT_CONFIG;
+use super::consent;
 use super::contract::Output;
+use super::document::Document;
 use super::input::InputArguments;
 use super::point::PointArguments;
 use super::progress::Progress;
 use super::runtime;
-use crate::cli::legacy::ExitCode;
 use anyhow::{Context, ensure};
 use clap::Args;
-use holdfast_policies::outcome::Outcome;
+use holdfast_policies::outcome::{Answer, Failure, Outcome};
 use holdfast_restore::export::{Destination, Exported};
 use holdfast_restore::plan::shell_line;
-use holdfast_restore::salvage::{self, Backup, MemberFiles, Verdict};
+use holdfast_restore::salvage::{self, Backup, MemberFiles, Report, Verdict};
 use holdfast_restore::state::StateReader;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Arguments of `holdfast salvage`.
 #[derive(Args)]
 #[command(
-    after_help = "Exit code 0: the result is exact. 3: it is partial. 4: there is nothing to save. 1: the command has failed or refused.",
+    after_help = "Exit code 0: the result is exact. 3: it is partial, or later writes are missing. 4: there is nothing to save. 1: the command has failed or refused.",
     mut_arg("file", |file| file.help("An earlier snapshot of this cluster, to fill holes with")),
     mut_arg("config", |config| config.help("The agent's configuration, to fill holes from its vault"))
 )]
@@ -42,39 +43,36 @@ pub(crate) struct SalvageArguments {
     backup: InputArguments,
 }
 
-pub(crate) fn run(arguments: &SalvageArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &SalvageArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     errln!(
         "First keep etcd from restarting (`holdfast recover --stop`, or stop its unit): each start \
          can overwrite what could be saved.\n"
     );
     let files = MemberFiles::open(&arguments.path, arguments.wal_dir.as_deref())?;
     arguments.check_destination()?;
-    let backup = arguments.has_backup().then(|| runtime()?.block_on(arguments.read_backup()));
+    let backup =
+        arguments.has_backup().then(|| runtime()?.block_on(arguments.read_backup(outcome)));
     let backup = backup.transpose()?;
+    consent::show(outcome);
 
     let progress = Progress::start("Salvaging", files.progress(arguments.to.is_some()));
     let salvaged = files.salvage(backup)?;
-    let verdict = salvaged.report.verdict();
-    let is_accepted =
-        verdict == Verdict::Exact || verdict == Verdict::Partial && arguments.accept_partial;
-    let to = arguments.to.as_deref().filter(|_| is_accepted);
-    let written = to.map(|to| salvage::write(&salvaged, to)).transpose()?;
+    let (report, is_empty) = (&salvaged.report, salvaged.report.verdict() == Verdict::Nothing);
+    outcome.extend_shown(salvage::caveats(report));
+    // The report is a result too, so a file that is held back is no refusal.
+    let permit = outcome.permit().ok();
+    let to = arguments.to.as_deref().filter(|_| !is_empty).zip(permit.as_ref());
+    let written = to.map(|(to, permit)| salvage::write(&salvaged, to, permit)).transpose()?;
     drop(progress);
 
-    let next = arguments.next_steps(verdict, written.as_ref());
-    if arguments.output == Output::Json {
-        let mut report = salvage::as_json(&salvaged.report);
-        report["written"] = serde_json::json!(to.map(Path::to_string_lossy));
-        crate::cli::legacy::set(report);
-        errln!("{next}");
-    } else {
-        outln!("{}\n{next}", salvage::as_text(&salvaged.report));
+    if arguments.output == Output::Table {
+        outln!("{}", salvage::as_text(report));
     }
-    Ok(ExitCode::from(match verdict {
-        Verdict::Exact => 0,
-        Verdict::Partial => 3,
-        Verdict::Nothing => 4,
-    }))
+    outln!("{}", arguments.next_steps(report, permit.is_some(), written.as_ref()));
+    let mut fields = salvage::as_json(report);
+    fields["written"] = serde_json::json!(to.map(|(to, _)| to.to_string_lossy()));
+    let failure = is_empty.then(|| Failure::NothingToSave.because("there is nothing to save"));
+    Ok(Document::object(fields).failed_with(failure))
 }
 
 impl SalvageArguments {
@@ -85,29 +83,40 @@ impl SalvageArguments {
     fn check_destination(&self) -> anyhow::Result<()> {
         let Some(to) = &self.to else { return Ok(()) };
         let is_file = matches!(Destination::inspect(to)?, Destination::File(_));
-        ensure!(is_file, "--to needs the name of a new file");
+        ensure!(is_file, Failure::Refused.because("--to needs the name of a new file"));
         let folder = std::path::absolute(to)?.with_file_name("").canonicalize();
         let folder = folder.with_context(|| format!("cannot write {}", to.display()))?;
         for input in [&self.path].into_iter().chain(&self.wal_dir) {
             let (is_inside, input) = (folder.starts_with(input.canonicalize()?), input.display());
-            ensure!(!is_inside, "nothing is written into {input}: give --to a file outside of it");
+            let text = format!("nothing is written into {input}: give --to a file outside of it");
+            ensure!(!is_inside, Failure::Refused.because(text));
         }
         Ok(())
     }
 
-    async fn read_backup(&self) -> anyhow::Result<Backup> {
-        let mut opened = self.backup.open(crate::cli::legacy::outcome()).await?;
-        let selected = PointArguments::default().select(opened.vault.chain()).await?.legacy();
+    async fn read_backup(&self, outcome: &Outcome) -> anyhow::Result<Backup> {
+        let mut opened = self.backup.open(outcome).await?;
+        let selected = PointArguments::default().select(opened.vault.chain()).await?;
+        // The backup only fills holes, so any of its revisions will do.
+        let selected = outcome.take(selected.answered_by(&[Answer::Revision]));
         let state = StateReader::open(&mut opened.vault, &selected).await?;
         let total = state.reader.fetch_bytes();
         let _progress = Progress::reading("Reading the backup", opened.vault.store(), total);
         Ok(salvage::backup_of(&state, &std::env::temp_dir()).await?)
     }
 
-    fn next_steps(&self, verdict: Verdict, written: Option<&Exported>) -> String {
-        let backup = match verdict == Verdict::Exact || self.has_backup() {
-            true => String::new(),
-            false => format!(
+    fn next_steps(&self, report: &Report, may_write: bool, written: Option<&Exported>) -> String {
+        let verdict = report.verdict();
+        let backup = match report.later_backup.filter(|_| verdict != Verdict::Nothing) {
+            Some(later) => {
+                let words = [vec!["holdfast".into(), "recover".into()], self.backup.flags()];
+                format!(
+                    "The backup is newer than this result. To get its revision {later} instead:\n  {}\n",
+                    shell_line(&words.concat())
+                )
+            }
+            None if verdict == Verdict::Exact || self.has_backup() => String::new(),
+            None => format!(
                 "A backup may give more: add --file SNAPSHOT, or --config {DEFAULT_CONFIG}.\n"
             ),
         };
@@ -121,8 +130,8 @@ impl SalvageArguments {
                         shell_line(&words.map(str::to_owned))
                     )
                 }
-                (None, Verdict::Exact) => format!("To save it, add{to}"),
-                (None, Verdict::Partial) => {
+                (None, Verdict::Exact) if may_write => format!("To save it, add{to}"),
+                (None, Verdict::Exact | Verdict::Partial) => {
                     format!("Nothing was written. To save it, add{to} --accept-partial")
                 }
                 (None, Verdict::Nothing) if self.has_backup() => {

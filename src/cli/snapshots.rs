@@ -2,9 +2,9 @@
 //! them do not restore.
 
 use super::contract::Output;
+use super::document::Document;
 use super::input::{Backup, InputArguments};
 use super::{intervals, runtime, table::Table};
-use crate::cli::legacy::ExitCode;
 use clap::Args;
 use holdfast_policies::level;
 use holdfast_policies::outcome::Outcome;
@@ -27,28 +27,24 @@ pub(crate) struct SnapshotsArguments {
     output: Output,
 }
 
-pub(crate) fn run(arguments: &SnapshotsArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &SnapshotsArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     runtime()?.block_on(async {
-        let Backup { vault, place, .. } =
-            arguments.backup.open(crate::cli::legacy::outcome()).await?;
+        let Backup { vault, place, .. } = arguments.backup.open(outcome).await?;
         if let Some(place) = &place {
             place.report_damage(&vault);
         }
         let found = Found::look(&vault).await;
-        match arguments.output {
-            Output::Json => crate::cli::legacy::set(as_json(&vault, &found)),
-            Output::Table => {
-                print(&vault, &found);
-                let has_log = !vault.head().log_epochs().is_empty();
-                let lines = match &found.intervals {
-                    Ok(intervals) if has_log => intervals::lines(intervals),
-                    Ok(_) => Vec::new(),
-                    Err(error) => vec![format!("unknown: {error}")],
-                };
-                lines.iter().for_each(|line| outln!("Restorable: {line}"));
-            }
+        if arguments.output == Output::Table {
+            print(&vault, &found);
+            let has_log = !vault.head().log_epochs().is_empty();
+            let lines = match &found.intervals {
+                Ok(intervals) if has_log => intervals::lines(intervals),
+                Ok(_) => Vec::new(),
+                Err(error) => vec![format!("unknown: {error}")],
+            };
+            lines.iter().for_each(|line| outln!("Restorable: {line}"));
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(Document::plain(as_json(&vault, &found)))
     })
 }
 

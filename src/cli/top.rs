@@ -1,11 +1,13 @@
 //! `holdfast top`: what fills etcd, and what is written most.
 
 use super::contract::Output;
+use super::document::Document;
 use super::input::InputArguments;
+use super::output::Stream;
+use super::point::PointArguments;
 use super::progress::Progress;
 use super::table::Table;
 use super::{now_ms, runtime};
-use crate::cli::legacy::ExitCode;
 use clap::{Args, ValueEnum};
 use holdfast_kube::layout::Layout;
 use holdfast_policies::duration;
@@ -50,18 +52,17 @@ enum Order {
     Written,
 }
 
-pub(crate) fn run(arguments: &TopArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &TopArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let mut usage = runtime()?.block_on(async {
-        let vault = arguments.backup.open(crate::cli::legacy::outcome()).await?.vault;
+        let vault = arguments.backup.open_for(&PointArguments::default(), outcome).await?.vault;
         let _progress = Progress::reading("Reading", vault.store(), 0);
         let points = Points::find(vault.chain()).await?;
         let layout = arguments.etcd_prefix.as_deref().map(Layout::with_prefix).unwrap_or_default();
         let (tally, window_ms) =
             (Tally::new(layout, arguments.depth), duration::millis(arguments.since));
+        let newest = points.newest().await?;
         anyhow::Ok(
-            Usage::read(vault.chain(), &points, points.newest().await?, window_ms, tally)
-                .await?
-                .legacy(),
+            outcome.take(Usage::read(vault.chain(), &points, newest, window_ms, tally).await?),
         )
     })?;
     for rows in [&mut usage.resources, &mut usage.namespaces] {
@@ -73,11 +74,10 @@ pub(crate) fn run(arguments: &TopArguments, outcome: &Outcome) -> anyhow::Result
         });
     }
     usage.truncate(arguments.limit);
-    match arguments.output {
-        Output::Json => crate::cli::legacy::set(serde_json::to_value(&usage)?),
-        Output::Table => print(&usage),
+    if arguments.output == Output::Table {
+        print(&usage);
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(Document::object(serde_json::to_value(&usage)?))
 }
 
 fn print(usage: &Usage) {
@@ -90,7 +90,6 @@ fn print(usage: &Usage) {
     print_table("Resource or prefix", &usage.resources);
     print_table("Resource and namespace", &usage.namespaces);
     print_table("Busiest key", &usage.busiest_keys);
-    usage.notes.iter().for_each(|note| outln!("Note: {note}."));
 }
 
 fn print_table(title: &str, rows: &[Row]) {
@@ -106,6 +105,6 @@ fn print_table(title: &str, rows: &[Row]) {
         ]);
     }
     if !rows.is_empty() {
-        println!("{table}");
+        Stream::for_people().line(&table.to_string());
     }
 }

@@ -1,6 +1,7 @@
 //! Checks the URLs of a new member, for `restore`, `grow` and `join`.
 
 use anyhow::bail;
+use holdfast_policies::outcome::Failure;
 use holdfast_restore::start::default_client_urls;
 
 /// Fails if a peer URL has the address of a client URL, since etcd cannot serve both on one port.
@@ -17,10 +18,10 @@ pub(super) fn check_peer_urls<'a>(
     }
     let is_taken = |url: &&String| taken.iter().any(|client| address(client) == address(url));
     if let Some(url) = peer_urls.iter().find(is_taken) {
-        bail!(
+        bail!(Failure::Refused.because(format!(
             "the peer URL is an address for clients. Instead of {url}, give the URL at which other \
              members reach this one, usually with port 2380"
-        );
+        )));
     }
     Ok(())
 }

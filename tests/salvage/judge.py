@@ -19,6 +19,12 @@ CODES = {"exact": 0, "partial": 3, "nothing": 4}
 REAL_RECOVERIES = 0.12
 
 
+def exit_code(report):
+    """That of the verdict, but 3 for an exact state that later writes may have followed."""
+    is_behind = any("backup goes further" in note or "lost its last entries" in note for note in report.get("notes", []))
+    return 3 if is_behind and report["verdict"] == "exact" else CODES.get(report.get("verdict"))
+
+
 def differences(found, state):
     keys = [key for key in found.keys.keys() | state.keys.keys() if found.keys.get(key) != state.keys.get(key)]
     return sorted(keys)[:5] + sorted(found.users ^ state.users) + sorted(found.leases ^ state.leases)
@@ -89,7 +95,7 @@ class Judge:
         done = subprocess.run([self.acts.holdfast, "salvage", path, "--to", result, "--accept-partial", "-o", "json", *flags],
                               capture_output=True, text=True, check=False, timeout=300)
         report = json.loads(done.stdout or "{}")
-        if done.returncode != CODES.get(report.get("verdict")):
+        if done.returncode != exit_code(report):
             self.fail("salvage fails", f"exit code {done.returncode}: {done.stderr}")
             return None, None
         if report["verdict"] == "nothing":

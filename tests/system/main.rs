@@ -16,6 +16,7 @@ mod contested;
 mod daemon;
 mod endpoints;
 mod etcd_3_4;
+mod failures;
 mod first_backup;
 mod fleet;
 mod growth;

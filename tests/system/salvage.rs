@@ -74,6 +74,19 @@ async fn a_vault_and_the_wal_give_the_hash_of_a_member_without_a_database() {
 }
 
 #[tokio::test]
+async fn a_backup_that_goes_further_is_named_and_the_result_is_written() {
+    let mut member = Member::start().await;
+    member.expect("ctl ENDPOINTS put color green", 0, "OK");
+    member.etcd.stop().await;
+    crate::changes::copy_folder(member.etcd.data_dir(), &member.folder.path().join("old"));
+    member.etcd.boot().await;
+    member.expect("ctl ENDPOINTS put color red", 0, "OK");
+    member.expect("ctl ENDPOINTS snapshot save later.db", 0, "");
+    member.expect("salvage old --file later.db --to out.db", 3, "To get its revision 3 instead");
+    member.expect("get color --file out.db", 0, "green");
+}
+
+#[tokio::test]
 async fn a_partial_result_names_the_object_and_needs_its_flag() {
     let mut member = Member::start().await;
     member.expect(r#"ctl ENDPOINTS put /registry/ex.io/ws/shop/one {"kind":"Widget"}"#, 0, "OK");

@@ -23,10 +23,11 @@ use holdfast_api::etcdserverpb::{
     AlarmRequest, AlarmType, CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest,
 };
 use holdfast_ctl::rolling::{self, LEFTOVER_ADVICE, Lock};
+use holdfast_policies::outcome::{Failure, Kind, Noted, Outcome, Permit};
 use holdfast_restore::text;
 use holdfast_restore::usage::Row;
 use holdfast_vault::care::ReclaimLock;
-use plan::FULL;
+use plan::{FULL, UNKNOWN_QUOTA};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -45,45 +46,57 @@ pub struct Reclaim<'a> {
     /// For a temporary copy of the database.
     directory: PathBuf,
     say: &'a dyn Fn(String),
+    outcome: &'a Outcome,
 }
 
 impl<'a> Reclaim<'a> {
-    /// `say` gets a sentence for each step.
-    pub fn new(inspector: Inspector, directory: PathBuf, say: &'a dyn Fn(String)) -> Reclaim<'a> {
-        Reclaim { inspector, directory, say }
+    /// `say` gets a sentence for each step, and `outcome` the caveats that come up meanwhile.
+    pub fn new(
+        inspector: Inspector,
+        directory: PathBuf,
+        say: &'a dyn Fn(String),
+        outcome: &'a Outcome,
+    ) -> Reclaim<'a> {
+        Reclaim { inspector, directory, say, outcome }
     }
 
     /// Changes nothing.
     ///
     /// # Errors
     /// The cluster is not fit for it, or a disk lacks the room.
-    pub async fn plan(&mut self) -> Result<Plan, Error> {
-        let cluster = self.ready(ASK_EVERY * 3).await?;
+    pub async fn plan(&mut self) -> Result<Noted<Plan>, Error> {
+        let cluster = self.ready_or(ASK_EVERY * 3, Failure::Refused).await?;
         let source = cluster.voters().min_by_key(|member| member.leader() == member.listed.id);
         let Some((source, quota)) = source.zip(plan::crowded_quota(&cluster)) else {
             return Ok(Plan::new(&cluster, None)?);
         };
         let member = self.member(source.listed.id)?;
         let tally = records::count(&self.inspector.etcd, &member, &self.directory).await?;
-        let mut plan = Plan::new(&cluster, Some(&tally.space))?;
-        if percent(plan.expected(source), quota) >= HIGH {
-            plan.live_data = Some(format!(
-                "Live data keeps {} in use, most of all {}. Delete some of it, or raise \
+        Ok(Plan::new(&cluster, Some(&tally.space))?.map(|mut plan| {
+            if percent(plan.expected(source), quota) >= HIGH {
+                plan.live_data = Some(format!(
+                    "Live data keeps {} in use, most of all {}. Delete some of it, or raise \
                  --quota-backend-bytes; see docs/runbooks/nospace.md",
-                text::bytes(plan.expected(source)),
-                Vec::from_iter(tally.resources().iter().take(3).map(Row::summary)).join(", ")
-            ));
-        }
-        Ok(plan)
+                    text::bytes(plan.expected(source)),
+                    Vec::from_iter(tally.resources().iter().take(3).map(Row::summary)).join(", ")
+                ));
+            }
+            plan
+        }))
     }
 
     /// Carries out a plan, and gives a sentence about the result.
     ///
     /// # Errors
     /// A step has failed, or the database is still full.
-    pub async fn run(&mut self, plan: &Plan, backup: Option<Backup<'_>>) -> Result<String, Error> {
+    pub async fn run(
+        &mut self,
+        plan: &Plan,
+        backup: Option<Backup<'_>>,
+        _: &Permit,
+    ) -> Result<String, Error> {
         if plan.steps().is_empty() {
-            return outcome(&self.ready(READY_TIMEOUT).await?, plan);
+            return verdict(&self.ready(READY_TIMEOUT).await?, plan);
         }
         let Some(lock) = backup.as_ref().map(|backup| backup.lock.clone()) else {
             return self.run_with_lease(plan, None, None).await;
@@ -138,12 +151,21 @@ impl<'a> Reclaim<'a> {
     }
 
     async fn ready(&mut self, limit: Duration) -> Result<Cluster, Error> {
+        self.ready_or(limit, Failure::Other).await
+    }
+
+    /// `unfit`: the kind of the error if etcd answers, but an obstacle stays.
+    async fn ready_or(&mut self, limit: Duration, unfit: Failure) -> Result<Cluster, Error> {
         let began = Instant::now();
         loop {
             let found = self.inspector.inspect(false).await;
+            let kind = if found.is_ok() { unfit } else { Failure::EtcdUnreachable };
             match found.and_then(|cluster| plan::obstacle(&cluster).map_or(Ok(cluster), Err)) {
                 Err(_) if began.elapsed() < limit => sleep(ASK_EVERY).await,
-                found => return Ok(found.map_err(|why| format!("{why}; see `holdfast doctor`"))?),
+                Err(why) => {
+                    return Err(kind.because(format!("{why}; see `holdfast doctor`")).into());
+                }
+                Ok(cluster) => return Ok(cluster),
             }
         }
     }
@@ -191,7 +213,8 @@ impl<'a> Reclaim<'a> {
             return Err(format!("{why}; see `holdfast doctor --hash`").into());
         }
         if cluster.voters().count() > 1 && !cluster.is_hashed {
-            (self.say)("Warning: the backup is not compared with a second member.".to_owned());
+            self.outcome
+                .add(Kind::ReclaimUnchecked, "the backup is not compared with a second member");
         }
         Ok(())
     }
@@ -240,7 +263,7 @@ impl<'a> Reclaim<'a> {
         let cluster = self.ready(READY_TIMEOUT).await?;
         let alarmed = cluster.alarmed("NOSPACE");
         if alarmed.is_empty() || cluster.voters().any(|member| member.percent() >= FULL) {
-            return outcome(&cluster, plan);
+            return verdict(&cluster, plan);
         }
         let leader = self.leader(&cluster)?;
         for member_id in alarmed {
@@ -255,19 +278,15 @@ impl<'a> Reclaim<'a> {
             let member = self.member(voter.listed.id)?;
             let granted = member.lease().lease_grant(LeaseGrantRequest { ttl: 5, id: 0 }).await;
             let granted = granted.map_err(|status| {
-                let doubts = plan.doubts.iter().map(|doubt| format!("; {doubt}"));
-                format!(
-                    "{voter} still takes no write: {}{}",
-                    status.message(),
-                    String::from_iter(doubts)
-                )
+                let hint = voter.quota.map_or(format!("; {UNKNOWN_QUOTA}"), |_| String::new());
+                format!("{voter} still takes no write: {}{hint}", status.message())
             })?;
             drop(
                 member.lease().lease_revoke(LeaseRevokeRequest { id: granted.get_ref().id }).await,
             );
         }
         (self.say)("Disarmed the alarm NOSPACE; etcd accepts writes.".to_owned());
-        outcome(&self.ready(READY_TIMEOUT).await?, plan)
+        verdict(&self.ready(READY_TIMEOUT).await?, plan)
     }
 }
 
@@ -288,7 +307,7 @@ fn summary(cluster: &Cluster, plan: &Plan) -> String {
     format!("The largest database has {}{more}", text::bytes(fullest.file_bytes()))
 }
 
-fn outcome(cluster: &Cluster, plan: &Plan) -> Result<String, Error> {
+fn verdict(cluster: &Cluster, plan: &Plan) -> Result<String, Error> {
     let summary = summary(cluster, plan);
     if cluster.pressure() == Pressure::NoSpace {
         Err(format!("etcd still refuses writes. {summary}").into())

@@ -8,6 +8,7 @@ use crate::config::CareConfig;
 use crate::context::Context;
 use crate::etcd::survey;
 use crate::log::{LogLink, Role, copy};
+use holdfast_policies::outcome::{Caveat, Kind, Outcome};
 use holdfast_vault::agents;
 use jiff::Timestamp;
 use std::cell::{Cell, RefCell};
@@ -119,11 +120,15 @@ async fn run(context: &Context, care: &CareConfig, pressure: Pressure) -> Result
     let mut inspector = Inspector::new(config.etcd.clone(), care.clone(), Some(config));
     inspector.learn_rooms(&agents::read(vault.access()).await?, Timestamp::now().as_millisecond());
     let say = |step: String| tracing::info!(step, "Reclaiming space.");
-    let mut reclaim = Reclaim::new(inspector, config.spool_directory().to_owned(), &say);
-    let plan = reclaim.plan().await?;
-    if let Some(risk) = plan.risks.first().filter(|_| pressure != Pressure::NoSpace) {
-        return Err(risk.clone().into());
+    let outcome = Outcome::new(false);
+    let mut reclaim = Reclaim::new(inspector, config.spool_directory().to_owned(), &say, &outcome);
+    let plan = outcome.take(reclaim.plan().await?);
+    // Only a person knows when the clients can do without etcd.
+    let is_postponed = |caveat: &Caveat| caveat.stops() || caveat.kind() == Kind::ClientsWait;
+    if let Some(risk) = outcome.show().into_iter().find(is_postponed) {
+        return Err(risk.text().into());
     }
+    let permit = outcome.permit()?;
     let round = async {
         let request = if is_appliance { RoundRequest::Reclaim } else { RoundRequest::Plain };
         let message = Message::round(config.vault.url.clone(), request);
@@ -133,5 +138,7 @@ async fn run(context: &Context, care: &CareConfig, pressure: Pressure) -> Result
             _ => Err("the agent took no backup".into()),
         }
     };
-    reclaim.run(&plan, Some(Backup::new(config, vault, round)?)).await
+    let result = reclaim.run(&plan, Some(Backup::new(config, vault, round)?), &permit).await;
+    outcome.show().iter().for_each(|caveat| say(caveat.line()));
+    result
 }

@@ -221,4 +221,31 @@ kinds! {
     // `revert`, `deleted`, `log` and `kube`.
 
     // `salvage`, `grow`, `join`, `reclaim` and `files`.
+
+    /// A part of the member's data is lost or doubtful.
+    SalvagePartial => LOSS,
+    /// The backup has later writes than the salvaged state, or the WAL has lost its end.
+    LaterWrites => DOUBT.stops_nothing(),
+    /// The cluster gets an even or a large number of members, or its etcd has a known bug.
+    ClusterAdvice => note("the members join as asked; it concerns later failures or upgrades"),
+    /// A setting of a new member is unusual, overridden or not checked.
+    NewMemberSettings => note("the member gets its vote only when it serves and has caught up"),
+    /// A new member's quota is below the database's size, so it would stop the writes of all.
+    QuotaTooSmall => LOSS,
+    /// The unit that takes the member over has other directories, or another quota.
+    UnitDiffers => UNFINISHED,
+    /// A defragmentation may fill a member's disk, or damage its data.
+    DefragmentationRisk => DOUBT,
+    /// The only member serves no client while it is defragmented.
+    ClientsWait => note("no data is at risk, and a person has chosen the time; agents postpone it"),
+    /// One of the two, while etcd has the alarm NOSPACE.
+    RiskDuringNoSpace => note("etcd takes no writes, and only a defragmentation ends that"),
+    /// `reclaim` does without a backup, a figure or a comparison.
+    ReclaimUnchecked => note("it deletes no key, and fails unless etcd has room afterwards"),
+    /// No backup has recorded that etcd has room again.
+    StatusOutdated => note("the space is reclaimed, and the next backup records it"),
+    /// A figure of `top` is older than the state, or includes older writes.
+    UsageEstimated => note("the backup has no better figure, and the text gives its limit"),
+    /// A stored version of a node's files cannot be read.
+    NodeFilesDamaged => LOSS,
 }

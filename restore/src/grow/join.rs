@@ -18,6 +18,7 @@ use holdfast_api::etcdserverpb::{Member, MemberListRequest, StatusResponse};
 use holdfast_core::bootstrap::MemberDirs;
 use holdfast_core::ids;
 use holdfast_core::versions::{V3_5, is_before};
+use holdfast_policies::outcome::Permit;
 
 use super::health::Tolerance;
 use super::narrator::{Narrator, Report, narrate};
@@ -158,7 +159,11 @@ impl Join {
     ///
     /// # Errors
     /// See [`GrowError`].
-    pub async fn add(&self, report: Report<'_>) -> Result<(u64, MemberStart), GrowError> {
+    pub async fn add(
+        &self,
+        report: Report<'_>,
+        _: &Permit,
+    ) -> Result<(u64, MemberStart), GrowError> {
         let _ = self.lock.set(self.directories.lock()?);
         if let Some(resumed) = &self.resumed {
             return Ok(resumed.clone());

@@ -8,6 +8,7 @@ use std::fmt;
 
 use holdfast_api::etcdserverpb::Member;
 use holdfast_core::ids;
+use holdfast_policies::outcome::{Caveat, Kind};
 
 use super::GrowError;
 use crate::member::plan::joining_flags;
@@ -65,8 +66,6 @@ pub struct GrowPlan {
     pub clusters: Vec<(String, String)>,
     /// Number of members afterwards.
     pub members_after: usize,
-    /// What the operator should know.
-    pub notes: Vec<String>,
 }
 
 /// The start of a joining member.
@@ -112,19 +111,20 @@ impl GrowPlan {
         });
         let absent = steps.iter().filter(|step| step.stage == Stage::Absent).count();
         let members_after = present.len() + absent;
-        let mut notes = Vec::new();
-        if members_after.is_multiple_of(2) {
-            notes.push(format!(
-                "{members_after} members tolerate no more failures than {}: add one more",
-                members_after - 1
-            ));
-        }
-        if members_after > MAX_MEMBERS {
-            notes.push(format!("more than {MAX_MEMBERS} members make writes slow"));
-        }
         let clusters = clusters(present, &steps);
         let present = present.iter().map(display_name).collect();
-        Ok(GrowPlan { present, steps, clusters, members_after, notes })
+        Ok(GrowPlan { present, steps, clusters, members_after })
+    }
+
+    /// What speaks against the number of members afterwards.
+    pub(super) fn advice(&self) -> impl Iterator<Item = Caveat> {
+        let after = self.members_after;
+        let even = after.is_multiple_of(2).then(|| {
+            format!("{after} members tolerate no more failures than {}: add one more", after - 1)
+        });
+        let many = (after > MAX_MEMBERS)
+            .then(|| format!("more than {MAX_MEMBERS} members make writes slow"));
+        even.into_iter().chain(many).map(|text| Caveat::new(Kind::ClusterAdvice, text))
     }
 
     /// Whether all requested members are voters.
@@ -230,7 +230,7 @@ impl fmt::Display for GrowPlan {
         for (name, cluster) in &self.clusters {
             writeln!(f, "  flags for {name}'s manifest or unit: {}", joining_flags(cluster))?;
         }
-        self.notes.iter().try_for_each(|note| writeln!(f, "  note: {note}"))?;
+
         write!(
             f,
             "  Members are added one at a time, each with an empty data directory. A member whose \
@@ -370,11 +370,12 @@ mod tests {
             present_member(3, "c", false),
         ];
         let plan = GrowPlan::make(&all, &list).unwrap();
-        assert!(plan.is_done() && plan.notes.is_empty());
+        assert!(plan.is_done() && plan.advice().count() == 0);
         assert_eq!(plan.members_after, 3);
         let text = GrowPlan::make(&added, &list).unwrap().to_string();
         assert!(text.contains("from 2 to 3") && text.contains("already added"), "{text}");
-        assert!(GrowPlan::make(&one, &list[..1]).unwrap().notes[0].contains("no more failures"));
+        let even = GrowPlan::make(&one, &list[..1]).unwrap();
+        assert!(even.advice().any(|advice| advice.text().contains("no more failures")));
     }
 
     #[test]

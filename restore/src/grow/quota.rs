@@ -2,6 +2,7 @@
 //! newcomer must not have less room than the others.
 
 use holdfast_api::etcdserverpb::StatusResponse;
+use holdfast_policies::outcome::{Caveat, Kind};
 
 use crate::node::DEFAULT_QUOTA;
 use crate::support::text;
@@ -41,14 +42,17 @@ impl ClusterQuota {
     }
 
     /// What the operator should know about a member with the quota `given`, or else the cluster's.
-    pub fn warning(&self, given: Option<i64>) -> Option<String> {
+    pub fn caveat(&self, given: Option<i64>) -> Option<Caveat> {
         let own = given.or(self.bytes).unwrap_or(DEFAULT_BYTES);
         let (shown, size) = (words(own), text::bytes(self.database_bytes));
-        match self.bytes {
-            _ if room(own) <= self.database_bytes => Some(format!(
+        if room(own) <= self.database_bytes {
+            let text = format!(
                 "the new member's quota is {shown}, and the database has {size} already: a write \
-                 through this member will stop the writes of all; raise --quota-backend-bytes"
-            )),
+                 through this member will stop the writes of all; raise its --quota-backend-bytes"
+            );
+            return Some(Caveat::new(Kind::QuotaTooSmall, text));
+        }
+        let text = match self.bytes {
             Some(theirs) if theirs != own => Some(format!(
                 "the new member's quota is {shown} as given, but the cluster's is {}; the lowest \
                  quota stops the writes of all members",
@@ -59,7 +63,8 @@ impl ClusterQuota {
                  gets {shown} unless you give it their --quota-backend-bytes"
             )),
             _ => None,
-        }
+        };
+        text.map(|text| Caveat::new(Kind::NewMemberSettings, text))
     }
 
     /// Whether the database is too large for a member that is given no quota.
@@ -81,14 +86,20 @@ mod tests {
     #[test]
     fn newcomer_gets_the_largest_quota_and_is_warned_of_any_other() {
         let large = cluster(3 << 30, &[0, 8 << 30, 4 << 30]);
-        assert_eq!((large.flag_value(), large.warning(None)), (Some(8 << 30), None));
-        assert!(large.warning(Some(4 << 30)).unwrap().contains("the cluster's is 8"));
-        assert!(large.warning(Some(1 << 30)).unwrap().contains("will stop the writes"));
+        assert_eq!((large.flag_value(), large.caveat(None)), (Some(8 << 30), None));
+        assert!(large.caveat(Some(4 << 30)).unwrap().text().contains("the cluster's is 8"));
+        assert!(large.caveat(Some(1 << 30)).unwrap().text().contains("will stop the writes"));
+        assert_eq!(
+            [1, 4].map(|size| large.caveat(Some(size << 30)).unwrap().stops()),
+            [true, false]
+        );
         assert_eq!(cluster(1, &[8 << 30, -1]).flag_value(), Some(-1));
         assert_eq!(cluster(1, &[DEFAULT_BYTES]).flag_value(), None);
         let silent = cluster(1, &[0]);
-        assert!(silent.warning(None).unwrap().contains("unknown") && !silent.needs_a_given_one());
-        assert_eq!(silent.warning(Some(8 << 30)), None);
+        assert!(
+            silent.caveat(None).unwrap().text().contains("unknown") && !silent.needs_a_given_one()
+        );
+        assert_eq!(silent.caveat(Some(8 << 30)), None);
         assert!(cluster(3 << 30, &[0]).needs_a_given_one());
     }
 }

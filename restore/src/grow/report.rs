@@ -80,7 +80,7 @@ impl fmt::Display for GrowEvent {
             GrowEvent::Waiting { reason } => write!(f, "waiting for {reason}"),
             GrowEvent::PeerUrlUnchecked { name } => write!(
                 f,
-                "{name}: warning: its peer URL is not checked, since this machine reaches no \
+                "{name}: its peer URL is not checked, since this machine reaches no \
                  member's peer port"
             ),
             GrowEvent::Promoted { name } => write!(f, "{name}: promoted to voter"),

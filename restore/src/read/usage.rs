@@ -6,7 +6,7 @@ mod tally;
 pub use space::Space;
 pub use tally::{Row, Tally};
 
-use holdfast_policies::outcome::Noted;
+use holdfast_policies::outcome::{Caveat, Kind, Noted};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -54,8 +54,11 @@ pub struct Usage {
     pub namespaces: Vec<Row>,
     /// The keys with the most writes first.
     pub busiest_keys: Vec<Row>,
-    /// What limits the answer.
+    /// The texts of the caveats.
     pub notes: Vec<String>,
+    /// The caveats of the figures, until they are handed on.
+    #[serde(skip)]
+    limits: Vec<Caveat>,
     /// The sizes that the agents have measured.
     pub samples: Vec<Sample>,
 }
@@ -80,7 +83,7 @@ impl Usage {
             time_ms,
             since_ms: (Origin::of(chain) == Origin::Vault)
                 .then(|| time_ms.saturating_sub(window_ms)),
-            notes: noted.caveats().iter().map(|caveat| caveat.text().to_owned()).collect(),
+
             ..Usage::default()
         };
         let untimed = usage.count_logged(chain, &points.restorable, &entry, &mut tally).await?;
@@ -98,6 +101,8 @@ impl Usage {
         (usage.resources, usage.namespaces) = (tally.resources(), tally.namespaces());
         usage.keys = usage.resources.iter().map(|row| row.keys).sum();
         usage.busiest_keys = tally.into_busiest();
+        let noted = noted.with(std::mem::take(&mut usage.limits));
+        usage.notes = noted.caveats().iter().map(|caveat| caveat.text().to_owned()).collect();
         Ok(noted.map(|()| usage))
     }
 
@@ -147,12 +152,13 @@ impl Usage {
         untimed.push(first.unwrap_or(newest.compact_revision.max(1) + 1)..=through);
         untimed.retain(|range| !range.is_empty());
         if let Some((last, first)) = untimed.first().zip(untimed.last()) {
-            self.notes.push(format!(
+            let text = format!(
                 "between revisions {} and {}, some writes are known only from a snapshot: they \
                  count whatever their time, unless etcd has compacted them",
                 first.start(),
                 last.end()
-            ));
+            );
+            self.limits.push(Caveat::new(Kind::UsageEstimated, text));
         }
         Ok(untimed)
     }
@@ -170,7 +176,8 @@ impl Usage {
         while let Some(object) = objects.next().await {
             let (log, records) = match object {
                 Err(error) if error.is_lost_or_unavailable() => {
-                    self.notes.push(format!("some writes are not counted: {error}"));
+                    let text = format!("some writes are not counted: {error}");
+                    self.limits.push(Caveat::new(Kind::LogHole, text));
                     break;
                 }
                 object => object?,
@@ -209,7 +216,8 @@ impl Usage {
         let quotas = [sample.quota_bytes, facts.quota_bytes.max(0).unsigned_abs()];
         self.quota_bytes = quotas.into_iter().find(|quota| *quota > 0);
         if self.file_bytes.is_some() && self.since_ms.is_some() {
-            self.notes.push(format!("the file was measured at {}", text::time(time_ms)));
+            let text = format!("the file was measured at {}", text::time(time_ms));
+            self.limits.push(Caveat::new(Kind::UsageEstimated, text));
         }
         Ok(())
     }

@@ -263,12 +263,10 @@ fn run(input: Input, is_verified: bool) -> Result<Salvaged, SalvageError> {
     }
     judge::finish(&remains, bound, &mut salvaged.report);
     let (Remains { log, database, members, .. }, report) = (remains, &mut salvaged.report);
+    report.later_backup = (backup.is_ok() && stored > report.revision).then_some(stored);
     report.notes.extend(match backup {
         Err(reason) => Some(format!("the backup is not used: {reason}")),
-        Ok(_) if stored > report.revision => {
-            Some(format!("the backup goes further, to revision {stored}"))
-        }
-        Ok(_) => None,
+        Ok(_) => report.later_backup.map(|to| format!("the backup goes further, to revision {to}")),
     });
     report.notes.extend(database.notes.into_iter().chain(log.notes));
     report.damage.splice(0..0, database.damage.into_iter().chain(log.damage));

@@ -2,12 +2,14 @@
 
 use crate::cli::access::VaultArguments;
 use crate::cli::contract::Output;
-use crate::cli::legacy::ExitCode;
-use crate::cli::point::parse_past_time;
-use anyhow::{Context, ensure};
+use crate::cli::document::Document;
+use crate::cli::output::Stream;
+use crate::cli::point::{PointArguments, parse_past_time};
+use anyhow::ensure;
 use clap::Args;
 use holdfast_agent::config::machine;
 use holdfast_policies::moment::Moment;
+use holdfast_policies::outcome::{Failure, Kind, Outcome};
 use holdfast_restore::control_plane::changes::{Change, changes};
 use holdfast_restore::control_plane::coverage::StoredNodes;
 use holdfast_restore::control_plane::files::{Disk, FileSet, Files};
@@ -37,29 +39,25 @@ pub(crate) struct DiffArguments {
     vault: VaultArguments,
 }
 
-pub(super) async fn run(arguments: &DiffArguments) -> anyhow::Result<ExitCode> {
+pub(super) async fn run(arguments: &DiffArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let is_root = rustix::process::geteuid().is_root();
     ensure!(
         is_root || arguments.node.is_some(),
-        "only root can read this machine's files; --node compares stored versions"
+        Failure::Refused
+            .because("only root can read this machine's files; --node compares stored versions")
     );
-    let vault = arguments
-        .vault
-        .resolve(crate::cli::legacy::outcome())?
-        .open(crate::cli::legacy::outcome())
-        .await?;
+    let vault =
+        arguments.vault.resolve(outcome)?.open_for(&PointArguments::default(), outcome).await?;
     let all = StoredNodes::usable(vault.chain()).await?.current;
-    ensure!(
-        !all.is_empty(),
-        "the vault has no files of nodes; `controlPlane:` in agent.yaml stores them"
-    );
+    ensure!(!all.is_empty(), Failure::NotFound.because(super::NO_FILES));
     let newest = match &arguments.node {
         Some(name) => all.iter().find(|node| node.node == *name),
         None => stored_node(&all, &machine::host()),
     };
     let names = Vec::from_iter(all.iter().map(|node| node.node.as_str())).join(", ");
-    let newest = newest.with_context(|| {
-        format!("the vault has only the files of {names}: choose one with --node")
+    let newest = newest.ok_or_else(|| {
+        let text = format!("the vault has only the files of {names}: choose one with --node");
+        Failure::NotFound.because(text)
     })?;
     let (now, side): (&dyn Files, _) = match arguments.node {
         Some(_) => (&FileSet::of(newest), format!("those from {}", text::time(newest.taken_ms))),
@@ -73,28 +71,20 @@ pub(super) async fn run(arguments: &DiffArguments) -> anyhow::Result<ExitCode> {
             }
     };
     let StoredNodes { current, unreadable } = StoredNodes::first(vault.chain(), is_wanted).await?;
-    unreadable.iter().for_each(|(_, error)| errln!("DAMAGED: a version cannot be read: {error}"));
-    let old = current.first().or(arguments.time.is_none().then_some(newest));
-    let old = old.context("the vault has no files of this node from that time or before")?;
-    let found = changes(old, now, arguments.show_secrets);
-    match arguments.output {
-        Output::Json => {
-            println!("{:#}", json!({"node": old.node, "taken_ms": old.taken_ms, "changes": found}));
-        }
-        Output::Table => {
-            if arguments.node.is_none()
-                && !found.is_empty()
-                && changes(newest, now, false).is_empty()
-            {
-                outln!(
-                    "This machine's files were last changed at {}.",
-                    text::time(newest.taken_ms)
-                );
-            }
-            print(old, &side, &found);
-        }
+    for (_, error) in unreadable {
+        outcome.add(Kind::NodeFilesDamaged, format!("a version cannot be read: {error}"));
     }
-    Ok(u8::from(!unreadable.is_empty()).into())
+    let old = current.first().or(arguments.time.is_none().then_some(newest));
+    let missing = "the vault has no files of this node from that time or before";
+    let old = old.ok_or_else(|| Failure::NotFound.because(missing))?;
+    let found = changes(old, now, arguments.show_secrets);
+    if arguments.output == Output::Table {
+        if arguments.node.is_none() && !found.is_empty() && changes(newest, now, false).is_empty() {
+            outln!("This machine's files were last changed at {}.", text::time(newest.taken_ms));
+        }
+        print(old, &side, &found);
+    }
+    Ok(Document::object(json!({"node": old.node, "taken_ms": old.taken_ms, "changes": found})))
 }
 
 fn print(old: &NodeFiles, side: &str, found: &[Change]) {
@@ -102,15 +92,14 @@ fn print(old: &NodeFiles, side: &str, found: &[Change]) {
     if is_of_old_agent(old) {
         outln!("An older agent has stored fewer files, so an added file may have existed then.");
     }
+    let out = Stream::for_people();
     for Change { path, kind, permissions, diff } in found {
-        println!("\n{kind} {path}");
-        permissions.iter().for_each(|[before, after]| {
-            println!("-mode and owner {before}\n+mode and owner {after}");
-        });
-        print!(
-            "{}",
-            diff.as_deref().unwrap_or("(may hold secrets; --show-secrets prints its lines)\n")
-        );
+        out.line(&format!("\n{kind} {path}"));
+        if let Some([before, after]) = permissions {
+            out.line(&format!("-mode and owner {before}\n+mode and owner {after}"));
+        }
+        let diff = diff.as_deref().unwrap_or("(may hold secrets; --show-secrets prints its lines)");
+        diff.split_terminator('\n').for_each(|line| out.line(line));
     }
     let time = text::time(old.taken_ms);
     match found {

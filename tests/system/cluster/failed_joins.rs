@@ -69,6 +69,7 @@ async fn mistakes_are_found_before_the_cluster_is_changed() {
         (format!("--wal-dir={}", new.path("file/wal").display()), "cannot write in"),
         ("--auto-tls --advertise-client-urls=https://127.0.0.1:1".to_owned(), "needs --cacert"),
         ("--force-new-cluster".to_owned(), "would split the cluster"),
+        ("--quota-backend-bytes=1".to_owned(), "will stop the writes of all"),
     ] {
         let refusal = holdfast::refuse(&words(&format!("{line} -- {flag}")));
         assert!(refusal.contains(says) && !refusal.contains("added as"), "{refusal}");

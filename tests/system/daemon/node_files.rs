@@ -198,6 +198,11 @@ async fn a_wiped_node_does_not_replace_a_damaged_version() {
     site.back_up().await;
     let second = versions().into_iter().find(|it| !first.contains(it)).unwrap();
     std::fs::write(second, "damaged").unwrap();
+    let to = site.path("extracted");
+    let extract = site.on_vault(&["files", "extract", to.to_str().unwrap()]);
+    assert!(site.refuse(&extract).await.contains("--accept-partial") && !to.exists());
+    let listed = site.command(&site.on_vault(&["files", "ls"])).output().unwrap();
+    assert_eq!(listed.status.code(), Some(3));
 
     let key = format!("{PKI}/ca.key");
     std::fs::remove_file(site.path("node").join(&key)).unwrap();

@@ -1,6 +1,7 @@
 //! Decides what `reclaim` compacts and defragments. No input or output happens here.
 
 use crate::care::cluster::{Cluster, HIGH, MemberState, Pressure, URGENT, needed_room, percent};
+use holdfast_policies::outcome::{Caveat, Failed, Failure, Kind, Noted};
 use holdfast_restore::text::bytes;
 use holdfast_restore::usage::Space;
 
@@ -12,6 +13,8 @@ const ROUTINE: (u64, u64) = (45, 100 << 20);
 const NEAR_QUOTA: u64 = 10;
 /// Before these versions, a defragmentation can corrupt or crash a member (etcd issue 20271).
 const SAFE_VERSIONS: [[u32; 3]; 3] = [[3, 4, 38], [3, 5, 23], [3, 6, 5]];
+
+pub(super) const UNKNOWN_QUOTA: &str = "the quota is not known; give --quota, or set care.quota";
 
 /// What will be done.
 #[derive(Debug, Clone, Default)]
@@ -27,10 +30,7 @@ pub struct Plan {
     has_alarm: bool,
     /// Whether that is expected to be enough.
     suffices: bool,
-    /// The risks that an agent takes only during NOSPACE.
-    pub risks: Vec<String>,
-    /// What could not be checked.
-    pub doubts: Vec<String>,
+
     /// What the live data is, if it keeps the database near its quota.
     pub live_data: Option<String>,
 }
@@ -96,7 +96,7 @@ fn is_unsafe(version: &str) -> bool {
 
 impl Plan {
     /// `space`: the records of a member, if there is a [`crowded_quota`].
-    pub(super) fn new(cluster: &Cluster, space: Option<&Space>) -> Result<Plan, String> {
+    pub(super) fn new(cluster: &Cluster, space: Option<&Space>) -> Result<Noted<Plan>, Failed> {
         let has_alarm = cluster.pressure() == Pressure::NoSpace;
         let mut plan =
             Plan { revision: cluster.revision(), has_alarm, suffices: true, ..Plan::default() };
@@ -106,44 +106,59 @@ impl Plan {
             plan.compaction = compaction(space, packed, quota);
             plan.estimate = Some(packed - plan.compaction.map_or(0, |(_, freed)| freed));
         }
-        let mut unmeasured = Vec::new();
+
         for member in cluster.voters() {
             if !plan.is_worthwhile(member) {
                 plan.suffices &= member.percent() < FULL;
                 continue;
             }
-            plan.check_room(member)?;
+            plan.check_room(member).map_err(|why| Failure::Refused.because(why))?;
             plan.suffices &= percent(plan.expected(member), member.quota.unwrap_or(0)) <= FULL;
             let [file, expected] = [member.file_bytes(), plan.expected(member)].map(bytes);
             let line = format!("Defragment {member}, from {file} to about {expected}.");
             plan.members.push((member.listed.id, line));
-            unmeasured.extend((!member.is_room_recent).then_some(member));
+        }
+        let caveats = plan.caveats(cluster);
+        Ok(Noted::new(plan).with(caveats))
+    }
+
+    /// A risk stands against the plan only while etcd still takes writes.
+    fn caveats(&self, cluster: &Cluster) -> Vec<Caveat> {
+        let before_alarm = |kind| if self.has_alarm { Kind::RiskDuringNoSpace } else { kind };
+        let risk = before_alarm(Kind::DefragmentationRisk);
+        let members = Vec::from_iter(self.members.iter().filter_map(|(id, _)| cluster.get(*id)));
+        let mut all = Vec::new();
+        for member in &members {
             if let Some(status) = member.status.iter().find(|status| is_unsafe(&status.version)) {
                 let version = status.version.escape_debug();
-                plan.risks.push(format!(
-                    "{member} runs etcd {version}, which a defragmentation can damage"
-                ));
+                let text = format!(
+                    "{member} runs etcd {version}, which a defragmentation can damage; the newest \
+                     patch release is safe"
+                );
+                all.push(Caveat::new(risk, text));
             }
             if member.blocks() && cluster.voters().count() == 1 {
-                plan.risks
-                    .push("the only member serves no client during its defragmentation".into());
+                let text = "the only member serves no client during its defragmentation";
+                all.push(Caveat::new(before_alarm(Kind::ClientsWait), text));
             }
         }
-        if let Some(largest) = unmeasured.iter().map(|member| plan.expected(member)).max() {
+        let unmeasured = || members.iter().filter(|member| !member.is_room_recent);
+        if let Some(largest) = unmeasured().map(|member| self.expected(member)).max() {
             // Upstream leaves a partial copy behind, and then crashes on the full disk.
-            let is_risk = unmeasured.iter().any(|member| member.blocks());
-            let list = if is_risk { &mut plan.risks } else { &mut plan.doubts };
-            list.push(format!(
+            let is_risk = unmeasured().any(|member| member.blocks());
+            let text = format!(
                 "the free disk space of {} is not known; check with `df` that there is {}. It is \
-                 known where an agent runs with care.dataDir, and care.reclaim or care.onNoSpace",
-                cluster.names(unmeasured.iter().map(|member| member.listed.id)),
+                 known on a member's node with --data-dir, and where an agent runs with \
+                 care.dataDir, and care.reclaim or care.onNoSpace",
+                cluster.names(unmeasured().map(|member| member.listed.id)),
                 bytes(needed_room(largest))
-            ));
+            );
+            all.push(Caveat::new(if is_risk { risk } else { Kind::ReclaimUnchecked }, text));
         }
         if cluster.voters().any(|member| member.quota.is_none()) {
-            plan.doubts.push("the quota is not known; give --quota, or set care.quota".to_owned());
+            all.push(Caveat::new(Kind::ReclaimUnchecked, UNKNOWN_QUOTA));
         }
-        Ok(plan)
+        all
     }
 
     /// Upstream counts freed pages as used until its next writes, which NOSPACE refuses.
@@ -213,6 +228,7 @@ mod tests {
             let cluster =
                 Cluster::example(1000, used).with(|status| status.errors.clone_from(&alarm));
             let plan = Plan::new(&cluster, Some(&space(live, used - live))).unwrap();
+            let plan = plan.peek();
             let left = used - plan.compaction.map_or(0, |(revision, _)| revision - live);
             if used < 750 || live >= 900 {
                 prop_assert_eq!(left, used);
@@ -228,12 +244,18 @@ mod tests {
     fn routine_needs_much_free_space_and_room_for_the_copy() {
         let plan = |(file, used)| Plan::new(&Cluster::example(file, used), None).unwrap();
         let sizes = [(90, 1), (400, 230), (400, 210), (760, 700), (760, 680)];
-        assert_eq!(sizes.map(|size| plan(size).members.len()), [0, 0, 3, 0, 3]);
+        assert_eq!(sizes.map(|size| plan(size).peek().members.len()), [0, 0, 3, 0, 3]);
         let mut cluster = Cluster::example(400, 100);
         cluster.members[2].is_room_recent = false;
-        assert!(Plan::new(&cluster, None).unwrap().risks[0].contains("care.dataDir"));
+        assert!(
+            Plan::new(&cluster, None)
+                .unwrap()
+                .caveats()
+                .iter()
+                .any(|it| it.text().contains("care.dataDir"))
+        );
         cluster.members[2].room = Some(240 << 20);
-        assert!(Plan::new(&cluster, None).unwrap_err().contains("m3"));
+        assert!(Plan::new(&cluster, None).unwrap_err().to_string().contains("m3"));
     }
 
     #[test]
@@ -242,6 +264,23 @@ mod tests {
         (0..1000)
             .for_each(|revision| space.add(revision, 1450, if revision > 970 { 1450 } else { 0 }));
         assert_eq!(compaction(&space, space.packed_bytes(), space.packed_bytes()), None);
+    }
+
+    #[test]
+    fn a_risk_stops_the_plan_only_before_nospace() {
+        let alarm = vec!["memberID:1 alarm:NOSPACE".to_owned()];
+        let sound = Cluster::example(950, 100).with(|status| status.version = "3.6.5".into());
+        let old = sound.clone().with(|status| status.version = "3.6.4".into());
+        let mut unmeasured = sound.clone();
+        unmeasured.members[2].is_room_recent = false;
+        assert_eq!(Plan::new(&sound, None).unwrap().caveats(), []);
+        for cluster in [old, unmeasured] {
+            let plan = Plan::new(&cluster, None).unwrap();
+            assert_eq!(plan.obstacle().map(Caveat::kind), Some(Kind::DefragmentationRisk));
+            let full = cluster.with(|status| status.errors.clone_from(&alarm));
+            let plan = Plan::new(&full, None).unwrap();
+            assert!(!plan.caveats().is_empty() && plan.caveats().iter().all(Caveat::is_note));
+        }
     }
 
     #[test]

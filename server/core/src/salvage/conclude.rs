@@ -240,6 +240,7 @@ impl Attempt<'_> {
             }
         }
         if log.unproven_end.is_none() && (1..reached).contains(&log.last_entry.1) {
+            self.report.is_wal_behind = true;
             self.report.notes.push(format!(
                 "the WAL has lost its last entries, so writes may have followed revision {revision}"
             ));

@@ -143,6 +143,10 @@ pub struct Report {
     pub contradicts_tree: bool,
     /// Whether the result begins with all records of the backup.
     pub has_backup_base: bool,
+    /// The revision of a backup of the same history, if that is later than the result's.
+    pub later_backup: Option<i64>,
+    /// Whether the WAL ends before the result does, so that it cannot show what followed.
+    pub is_wal_behind: bool,
 }
 
 impl Report {

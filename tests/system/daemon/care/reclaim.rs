@@ -325,7 +325,7 @@ async fn the_disk_figure_of_a_killed_agent_stops_counting() {
     let is_known = async |site: &Site| {
         let plan = configured(site, "reclaim --dry-run").await;
         assert!(plan.out.contains("Defragment"), "{}{}", plan.out, plan.err);
-        !plan.out.contains("the free disk space of")
+        !plan.err.contains("the free disk space of")
     };
     eventually(async || is_known(&site).await.then_some(()).ok_or("no figure")).await;
     drop(agent);
