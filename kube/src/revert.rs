@@ -10,6 +10,7 @@ mod fields;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use holdfast_policies::outcome::{Noted, Permit};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
@@ -78,7 +79,7 @@ pub struct Applied<'a> {
 
 /// What became of a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub enum Verdict {
     /// The object has kept its old content.
     Reverted,
     /// It has not, for this reason.
@@ -199,7 +200,7 @@ impl<'a> Revert<'a> {
         state: &'s State,
         place: &Place,
         options: Options,
-    ) -> Result<Plan<'s>, ApiError>
+    ) -> Result<Noted<Plan<'s>>, ApiError>
     where
         'a: 's,
     {
@@ -250,7 +251,7 @@ impl<'a> Revert<'a> {
     ///
     /// # Errors
     /// See [`RevertError`].
-    pub async fn write(self) -> Result<Applied<'a>, RevertError> {
+    pub async fn write(self, _: &Permit) -> Result<Applied<'a>, RevertError> {
         let (result, written) = self.live.overwrite(&self.old, false).await?;
         Ok(Applied { revert: Revert { result, ..self }, written })
     }
@@ -261,7 +262,7 @@ impl Applied<'_> {
     ///
     /// # Errors
     /// The last reading has failed.
-    pub async fn watch(&self, wait: Duration) -> Result<Outcome, ApiError> {
+    pub async fn watch(&self, wait: Duration) -> Result<Verdict, ApiError> {
         let (began, Revert { live, result, .. }) = (Instant::now(), &self.revert);
         loop {
             sleep(POLL_INTERVAL).await;
@@ -272,13 +273,13 @@ impl Applied<'_> {
             };
             let Some(now) = now.filter(|now| now.uid() == result.uid() && !now.is_terminating())
             else {
-                return Ok(Outcome::Lost("it was deleted".to_owned()));
+                return Ok(Verdict::Lost("it was deleted".to_owned()));
             };
             if let Some(reason) = self.written.reversal(&now) {
-                return Ok(Outcome::Lost(plain(&reason).into_owned()));
+                return Ok(Verdict::Lost(plain(&reason).into_owned()));
             }
             if is_last {
-                return Ok(Outcome::Reverted);
+                return Ok(Verdict::Reverted);
             }
         }
     }

@@ -45,7 +45,7 @@ use std::time::Duration;
 pub use cluster::{Identity, Loss, first_loss, identity};
 pub use exclusions::{Exclusion, ExclusionError};
 pub use plan::{Action, Plan, Step};
-pub use report::{Outcome, Report};
+pub use report::{Report, Verdict};
 pub use rules::portable;
 pub use stateful::is_claim_of;
 pub use storage::volume_of;

@@ -1,7 +1,7 @@
 //! Makes keys in a running etcd what they were in a state of the vault.
 //!
 //! A [`Plan`] compares that state with etcd's at one revision. A [`Cover`] says whether the vault
-//! holds what the plan replaces, and [`write()`] takes only a [`Covered`] plan. Afterwards the keys
+//! holds what the plan replaces, and [`write()`] needs a permit. Afterwards the keys
 //! are compared again, and only that comparison says whether etcd has the wanted state.
 //!
 //! Nothing is kept between runs: a second run plans what the first one has left.
@@ -12,7 +12,7 @@ mod live;
 mod plan;
 mod write;
 
-pub use cover::{Cover, Covered, newest_point, wait_for_log};
+pub use cover::{Cover, newest_point, wait_for_log};
 pub use plan::{Action, Extent, Plan, Step};
 pub use write::{Written, write};
 

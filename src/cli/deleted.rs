@@ -5,17 +5,17 @@ use super::browse::{key_json, printable};
 use super::contract::Output;
 use super::input::InputArguments;
 use super::kube::parse_since;
+use super::point::PointArguments;
 use super::progress::Progress;
 use super::runtime;
-use crate::cli::legacy::ExitCode;
-use crate::cli::legacy::written;
+use crate::cli::document::Document;
 use crate::cli::output::data as output;
 use clap::Args;
 use holdfast_kube::deletions::{Deletion, GoneIn, Mark};
 use holdfast_kube::layout::Layout;
 use holdfast_policies::outcome::Outcome;
 use holdfast_restore::past::{Past, Window};
-use holdfast_restore::point::Points;
+use holdfast_restore::point::{Points, lost_head};
 use holdfast_restore::revert::deleted;
 use holdfast_restore::text;
 use serde_json::{Value, json};
@@ -44,9 +44,10 @@ pub(crate) struct DeletedArguments {
     backup: InputArguments,
 }
 
-pub(crate) fn run(arguments: &DeletedArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &DeletedArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     runtime()?.block_on(async {
-        let vault = arguments.backup.open(crate::cli::legacy::outcome()).await?.vault;
+        let vault = arguments.backup.open_for(&PointArguments::default(), outcome).await?.vault;
+        outcome.extend(lost_head(vault.chain()).await);
         let (chain, progress) = (vault.chain(), Progress::reading("Reading", vault.store(), 0));
         let (points, since_ms) = (Points::find(chain).await?, arguments.since.unwrap_or(0));
         let prefix = arguments.prefix.clone().unwrap_or_default().into_encoded_bytes();
@@ -56,7 +57,8 @@ pub(crate) fn run(arguments: &DeletedArguments, outcome: &Outcome) -> anyhow::Re
         let deletions = deleted::list(&timeline);
         let (shown, leased): (Vec<_>, Vec<_>) =
             deletions.iter().partition(|deletion| arguments.all || !deletion.is_routine);
-        written(print(arguments, &past, &shown))?;
+        outcome.extend([past.gaps(window.period), past.caveats()].concat());
+        let entries = print(arguments, &past, &shown)?;
         if shown.is_empty() {
             errln!(
                 "No deletions found. `holdfast kube deleted` lists those of Kubernetes objects."
@@ -68,16 +70,17 @@ pub(crate) fn run(arguments: &DeletedArguments, outcome: &Outcome) -> anyhow::Re
                 text::count(leased.len(), "key")
             );
         }
-        print_end(&past, [past.gaps(window.period), past.damage()].concat());
-        Ok(ExitCode::SUCCESS)
+        print_end(&past);
+        Ok(Document::plain(entries))
     })
 }
 
+/// Prints the table, or gives the entries for JSON.
 fn print(
     arguments: &DeletedArguments,
     past: &Past<'_>,
     deletions: &[&Deletion<'_>],
-) -> std::io::Result<()> {
+) -> std::io::Result<Value> {
     let (mut out, mut entries) = (output(), Vec::new());
     for deletion in deletions {
         let keys = Vec::from_iter(deletion.root_traces().map(|trace| &*trace.key));
@@ -106,10 +109,7 @@ fn print(
             writeln!(out, "{:<20}  {command}", "")?;
         }
     }
-    if arguments.output == Output::Json {
-        crate::cli::legacy::set(entries.into());
-    }
-    out.flush()
+    out.flush().map(|()| entries.into())
 }
 
 /// The first column of a list.
@@ -122,12 +122,8 @@ pub(super) fn unseen_word(cause: GoneIn) -> &'static str {
     if cause == GoneIn::Gap { "gap" } else { "restore" }
 }
 
-/// Says what a list may lack.
-pub(super) fn print_end(past: &Past<'_>, mut warnings: Vec<String>) {
-    warnings.dedup();
-    for warning in warnings {
-        errln!("WARNING: {warning}");
-    }
+/// Says where a list ends.
+pub(super) fn print_end(past: &Past<'_>) {
     let end = past.end();
     errln!(
         "The backup reaches revision {} ({}).",

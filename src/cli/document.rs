@@ -9,8 +9,14 @@ pub(crate) struct Document {
     pub(super) failure: Option<anyhow::Error>,
 }
 
+/// Hands each item of a list to a function that prints it.
+pub(super) type Items =
+    Box<dyn FnOnce(&mut dyn FnMut(Value) -> std::io::Result<()>) -> anyhow::Result<()>>;
+
 pub(super) enum Body {
     Object(Value),
+    /// An object with one more field, which is a list.
+    Streamed(Value, &'static str, Items),
     Plain(Value),
     None,
     Legacy(u8),
@@ -20,6 +26,11 @@ impl Document {
     /// An object, which gets `ok` and `caveats`, and on a failure `kind` and `error`.
     pub(super) fn object(fields: Value) -> Document {
         Document { body: Body::Object(fields), failure: None }
+    }
+
+    /// The same with a list that may not fit into memory. It is read only if it is printed.
+    pub(super) fn streamed(fields: Value, name: &'static str, items: Items) -> Document {
+        Document { body: Body::Streamed(fields, name, items), failure: None }
     }
 
     /// A list, or a format of etcdctl or kubectl. It keeps its shape.

@@ -1,12 +1,12 @@
 //! Ends every command: prints its caveats, its last line and its JSON, and gives the exit code.
 
 use super::contract::{Contract, Role};
-use super::document::{Body, Document};
+use super::document::{Body, Document, Items};
 use super::output::{self, Stream};
 use super::{describe, failure};
 use holdfast_policies::outcome::{Caveat, Failure, Outcome, Refused};
 use holdfast_restore::plan::shell_line;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::io::{ErrorKind, Write};
 
 /// Prints how the command has ended, and returns its exit code.
@@ -23,7 +23,10 @@ pub(crate) fn finish(contract: Contract, outcome: &Outcome, ended: anyhow::Resul
     let has_failed_to_write = !contract.role.changes() && output::stdout_failure().is_some();
     if contract.is_json && !output::is_held() && !output::has_data() {
         let failure = (code != 0).then(|| (kind.unwrap_or(Failure::Shortfall), message.as_deref()));
-        print_json(body, &outcome.caveats(), failure);
+        if let Err(unread) = print_json(body, &outcome.caveats(), failure) {
+            errln!("holdfast: {unread}");
+            return outcome.exit_code(Some(Failure::Output), codes);
+        }
     }
 
     let is_refusal = error.as_ref().is_some_and(|error| error.is::<Refused>());
@@ -69,14 +72,29 @@ fn print_caveats(outcome: &Outcome, repeats: bool) -> bool {
     all.iter().any(|caveat| !caveat.is_note())
 }
 
-/// `failure`: its kind and message, unless the exit code is 0.
-fn print_json(body: Body, caveats: &[Caveat], failure: Option<(Failure, Option<&str>)>) {
+/// `failure`: its kind and message, unless the exit code is 0. Fails if a list cannot be read.
+fn print_json(
+    body: Body,
+    caveats: &[Caveat],
+    failure: Option<(Failure, Option<&str>)>,
+) -> Result<(), String> {
+    let (mut is_open, mut unread) = (false, None);
     let mut fields = match (body, failure) {
-        (Body::Plain(value), _) => return print(&value),
+        (Body::Plain(value), _) => {
+            print(&format!("{value:#}"));
+            return Ok(());
+        }
         (Body::Object(fields), _) => fields,
+        (Body::Streamed(fields, name, items), _) => {
+            let error = begin_with_list(name, items).err();
+            (is_open, unread) = (true, error.filter(|_| output::stdout_failure().is_none()));
+            fields
+        }
         (_, Some((_, Some(_)))) => json!({}),
-        _ => return,
+        _ => return Ok(()),
     };
+    let unread = unread.as_ref().map(describe);
+    let failure = unread.as_deref().map(|text| (Failure::Output, Some(text))).or(failure);
     (fields["ok"], fields["caveats"]) = (json!(failure.is_none()), json!(caveats));
     if let Some((kind, message)) = failure {
         fields["kind"] = json!(kind);
@@ -84,18 +102,28 @@ fn print_json(body: Body, caveats: &[Caveat], failure: Option<(Failure, Option<&
             fields["error"] = json!(message);
         }
     }
-    print(&fields);
+    let text = format!("{fields:#}");
+    print(&if is_open { text.replacen('{', "\n  ],", 1) } else { text });
+    unread.map_or(Ok(()), Err)
+}
+
+/// The list comes first, so that `ok` can still say whether it is whole.
+fn begin_with_list(name: &str, items: Items) -> anyhow::Result<()> {
+    let (mut out, mut separator) = (output::data(), "");
+    write!(out, "{{\n  {}: [", json!(name))?;
+    items(&mut |item| write!(out, "{}\n    {item}", std::mem::replace(&mut separator, ",")))?;
+    Ok(out.flush()?)
 }
 
 /// Prints the JSON for a command line that cannot be parsed.
 pub(super) fn print_usage_error(message: &str) {
-    print_json(Body::None, &[], Some((Failure::Usage, Some(message))));
+    drop(print_json(Body::None, &[], Some((Failure::Usage, Some(message)))));
 }
 
-fn print(document: &Value) {
+fn print(document: &str) {
     let mut out = output::data();
     // A failure is recorded, and decides the exit code.
-    let _ = writeln!(out, "{document:#}").and_then(|()| out.flush());
+    let _ = writeln!(out, "{document}").and_then(|()| out.flush());
 }
 
 /// This command line with `--accept-partial`, and without passwords and pipes.

@@ -10,10 +10,11 @@ mod serve;
 mod undelete;
 
 use super::access::connect;
-use super::input::{Backup, InputArguments};
+use super::input::InputArguments;
+use super::point::PointArguments;
 use super::progress::Progress;
-use super::{given_flags, runtime};
-use crate::cli::legacy::ExitCode;
+use super::{Ended, given_flags, runtime};
+use crate::cli::document::Document;
 use anyhow::ensure;
 use clap::{Args, Subcommand};
 use holdfast_kube::keyring::Reason;
@@ -25,7 +26,7 @@ use holdfast_kube::selector::Selector;
 use holdfast_kube::state::Reader;
 use holdfast_kube::{Object, ReadError, State};
 use holdfast_policies::moment::MomentError;
-use holdfast_policies::outcome::Outcome;
+use holdfast_policies::outcome::{Failure, Kind, Outcome};
 use holdfast_restore::objects::state::{self, Draft};
 use holdfast_restore::objects::{keys, search};
 use holdfast_restore::past::STALE_MS;
@@ -56,21 +57,28 @@ pub(crate) enum KubeCommand {
     Serve(serve::ServeArguments),
 }
 
-pub(crate) fn run(command: &KubeCommand, outcome: &Outcome) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(command: &KubeCommand, outcome: &Outcome) -> Ended {
     if matches!(command, KubeCommand::Deleted(_) | KubeCommand::Undelete(_)) {
         super::server::restart_with_purge_delay(super::server::FRAME_PURGE_DELAY_MS);
     }
-    let runtime = runtime()?;
+    let runtime = match runtime() {
+        Ok(runtime) => runtime,
+        Err(error) => return Ended::Own(Err(error)),
+    };
     let result = runtime.block_on(async {
-        match command {
-            KubeCommand::Get(arguments) => Box::pin(get::run(arguments)).await,
-            KubeCommand::Log(arguments) => Box::pin(log::run(arguments)).await,
-            KubeCommand::Diff(arguments) => Box::pin(diff::run(arguments)).await,
-            KubeCommand::Deleted(arguments) => Box::pin(deleted::run(arguments)).await,
-            KubeCommand::Undelete(arguments) => Box::pin(undelete::run(arguments)).await,
-            KubeCommand::Revert(arguments) => Box::pin(revert::run(arguments)).await,
-            KubeCommand::Serve(arguments) => Box::pin(serve::run(arguments)).await,
-        }
+        Ended::Own(match command {
+            KubeCommand::Get(arguments) => Box::pin(get::run(arguments, outcome)).await,
+            KubeCommand::Log(arguments) => Box::pin(log::run(arguments, outcome)).await,
+            KubeCommand::Diff(arguments) => Box::pin(diff::run(arguments, outcome)).await,
+            KubeCommand::Deleted(arguments) => Box::pin(deleted::run(arguments, outcome)).await,
+            KubeCommand::Undelete(arguments) => Box::pin(undelete::run(arguments, outcome)).await,
+            KubeCommand::Revert(arguments) => Box::pin(revert::run(arguments, outcome)).await,
+            KubeCommand::Serve(arguments) => match Box::pin(serve::run(arguments, outcome)).await {
+                Ok(0) => Ok(Document::none()),
+                Ok(code) => return Ended::Tool(code),
+                Err(error) => Err(error),
+            },
+        })
     });
     // A thread may still be writing to a client that has stopped reading.
     runtime.shutdown_background();
@@ -98,20 +106,11 @@ struct Source {
 }
 
 impl SourceArguments {
-    async fn open(&self) -> anyhow::Result<Source> {
-        self.decoding(self.backup.open(crate::cli::legacy::outcome())).await
-    }
-
-    async fn open_to_restore(&self) -> anyhow::Result<Source> {
-        self.decoding(self.backup.open(crate::cli::legacy::outcome())).await
-    }
-
-    async fn decoding(
-        &self,
-        backup: impl Future<Output = anyhow::Result<Backup>>,
-    ) -> anyhow::Result<Source> {
+    /// Opens it for the state `which`, or the history up to that.
+    async fn open(&self, which: &PointArguments, outcome: &Outcome) -> anyhow::Result<Source> {
         let given = self.encryption_config.as_deref().map(|path| keys::from_file(path, &connect()));
-        let (given, vault) = (given.transpose()?, backup.await?.vault);
+        let (given, vault) =
+            (given.transpose()?, self.backup.open_for(which, outcome).await?.vault);
         let keyring = given.unwrap_or_else(|| keys::from_vault(vault.chain(), &connect())).into();
         let layout = self.etcd_prefix.as_deref().map(Layout::with_prefix).unwrap_or_default();
         Ok(Source { vault, reader: Reader { layout, keyring } })
@@ -138,10 +137,14 @@ impl Source {
         })
     }
 
-    fn warn_if_old(&self, time_ms: i64) {
-        if let Some(warning) = self.age_warning(time_ms) {
-            errln!("WARNING: {warning}");
+    fn warn_if_old(&self, time_ms: i64, outcome: &Outcome) {
+        if let Some(text) = self.age_warning(time_ms) {
+            outcome.add(Kind::EarlierState, text);
         }
+    }
+
+    fn has_log(&self) -> bool {
+        !self.vault.head().log_epochs().is_empty()
     }
 
     /// The objects that a selection needs.
@@ -203,20 +206,28 @@ impl ScopeArguments {
 }
 
 /// Prints what cannot be read, and what is left out of objects.
-#[derive(Default)]
-struct Problems {
+struct Problems<'a> {
+    outcome: &'a Outcome,
+    /// That of a field which is left out.
+    kind: Kind,
     unreadable: usize,
     lacks_key: bool,
     unknown: BTreeSet<String>,
 }
 
-impl Problems {
+impl Problems<'_> {
+    /// `shows_content`: the result has the objects' fields, and not only their names.
+    fn new(outcome: &Outcome, shows_content: bool) -> Problems<'_> {
+        let kind = if shows_content { Kind::ValueUnreadable } else { Kind::DetailUnreadable };
+        Problems { outcome, kind, unreadable: 0, lacks_key: false, unknown: BTreeSet::new() }
+    }
+
     fn check(&mut self, place: &Place, read: Result<Object, ReadError>) -> Option<Object> {
         match &read {
             Ok(object) => {
                 for unknown in object.unknown.iter().map(ToString::to_string) {
                     if self.unknown.len() < MOST_PRINTED && self.unknown.insert(unknown.clone()) {
-                        errln!("WARNING: {}: {unknown}", title(place));
+                        self.outcome.add(self.kind, format!("{}: {unknown}", title(place)));
                     }
                 }
             }
@@ -240,7 +251,8 @@ impl Problems {
             ""
         };
         let count = holdfast_restore::text::count(self.unreadable, "value");
-        anyhow::ensure!(self.unreadable == 0, "{count} cannot be read{advice}");
+        let kind = if self.lacks_key { Failure::WrongKey } else { Failure::Damaged };
+        ensure!(self.unreadable == 0, kind.because(format!("{count} cannot be read{advice}")));
         Ok(())
     }
 }
@@ -258,7 +270,8 @@ fn check_types(targets: &[Target], known: &Resources) -> anyhow::Result<()> {
     for Target { resource, .. } in targets {
         let name = resource.qualified(&resource.plural);
         let is_known = known.in_folder(&resource.folder).is_some();
-        ensure!(is_known, "the backup knows no type {name:?} at that moment");
+        let unknown = format!("the backup knows no type {name:?} at that moment");
+        ensure!(is_known, Failure::NotFound.because(unknown));
     }
     Ok(())
 }

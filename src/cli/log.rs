@@ -3,20 +3,20 @@
 use super::browse::{key_json, printable};
 use super::contract::Output;
 use super::input::InputArguments;
+use super::output;
+use super::point::PointArguments;
 use super::runtime;
-use crate::cli::legacy::ExitCode;
-use crate::cli::legacy::written;
+use crate::cli::document::Document;
 use clap::Args;
-use holdfast_policies::outcome::Outcome;
+use holdfast_policies::outcome::{Failure, Outcome};
 use holdfast_restore::browse::{KeyChange, KeyHistory, Keys};
-use holdfast_restore::point::Points;
+use holdfast_restore::point::{Points, lost_head};
 use holdfast_restore::text;
 use holdfast_vault::format::hex;
 use holdfast_vault::log::Writes;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::io::{Write, stdout};
+use std::io::Write;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
@@ -53,50 +53,47 @@ impl KeyLogArguments {
     }
 }
 
-pub(crate) fn run(arguments: &KeyLogArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &KeyLogArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     runtime()?.block_on(async {
-        let (vault, key) = (
-            arguments.backup.open(crate::cli::legacy::outcome()).await?.vault,
-            arguments.key.as_encoded_bytes(),
-        );
+        let vault = arguments.backup.open_for(&PointArguments::default(), outcome).await?.vault;
+        outcome.extend(lost_head(vault.chain()).await);
         let restorable = Points::find(vault.chain()).await?.restorable;
         let mut history = KeyHistory::new(vault.chain(), &restorable, arguments.keys())
             .with_limit(MAX_SNAPSHOT_CHANGES);
-        let mut previous = None;
+        let (mut out, mut previous, mut is_cut) = (output::data(), None, true);
         for _ in 0..arguments.limit.map_or(u64::MAX, NonZeroU64::get) {
-            let Some(change) = history.next().await? else { break };
-            written(print(&change, previous.as_ref(), arguments))?;
+            let Some(change) = history.next().await? else {
+                is_cut = false;
+                break;
+            };
+            print(&mut out, &change, previous.as_ref(), arguments)?;
+            out.flush()?;
             previous = Some(change);
         }
+        outcome.extend(history.caveats(0, previous.as_ref().filter(|_| is_cut)));
         if arguments.output == Output::Json {
-            written(writeln!(stdout(), "{}]", if previous.is_some() { "\n" } else { "[" }))?;
-        }
-        print_gaps(&history);
-        if previous.is_some() {
-            return Ok(ExitCode::SUCCESS);
+            end_list(previous.is_none())?;
         }
         let what = if arguments.prefix { "a key that begins with " } else { "" };
-        errln!("holdfast: the vault holds no change of {what}{}", printable(key));
-        Ok(ExitCode::FAILURE)
+        let key = printable(arguments.key.as_encoded_bytes());
+        let none = Failure::NotFound.because(format!("the vault holds no change of {what}{key}"));
+        Ok(Document::none().failed_with(previous.is_none().then_some(none)))
     })
 }
 
-/// Says where changes may be missing.
-pub(super) fn print_gaps(history: &KeyHistory<'_>) {
-    for obstacle in BTreeSet::from_iter(history.obstacles()) {
-        errln!("WARNING: changes may be missing: {obstacle}");
-    }
-    if let Some(note) = history.gap_note() {
-        errln!("{note}");
-    }
+/// Ends a list in JSON whose first item has begun it.
+pub(super) fn end_list(is_empty: bool) -> std::io::Result<()> {
+    let mut out = output::data();
+    writeln!(out, "{}]", if is_empty { "[" } else { "\n" })?;
+    out.flush()
 }
 
 fn print(
+    out: &mut impl Write,
     change: &KeyChange,
     previous: Option<&KeyChange>,
     arguments: &KeyLogArguments,
 ) -> std::io::Result<()> {
-    let mut out = stdout().lock();
     let key = arguments.prefix.then(|| format!("  {}", printable(&change.entry.key)));
     match (arguments.output, previous) {
         (Output::Json, None) => return write!(out, "[\n{}", as_json(change)),

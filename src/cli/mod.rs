@@ -176,7 +176,7 @@ pub(crate) enum Command {
 pub(crate) enum Ended {
     /// One of ours, with its result.
     Own(anyhow::Result<Document>),
-    /// One of etcd's programs, with upstream's exit code.
+    /// One of etcd's programs, or the command of `kube serve`, with its own exit code.
     Tool(u8),
 }
 
@@ -192,7 +192,7 @@ pub(crate) fn dispatch(arguments: Arguments, outcome: &Outcome) -> Ended {
         Command::Setup(arguments) => setup::run(&arguments, outcome),
         Command::Recover(arguments) => recover::run(&arguments, outcome),
         Command::Salvage(arguments) => salvage::run(&arguments, outcome),
-        Command::Kube(command) => kube::run(&command, outcome),
+        Command::Kube(command) => return kube::run(&command, outcome),
         Command::Files(command) => files::run(command, outcome),
         Command::Agent(arguments) => agent::run(&arguments, &log, outcome),
         Command::Snapshots(arguments) => snapshots::run(&arguments, outcome),

@@ -6,17 +6,17 @@ mod report;
 
 use super::access::VaultArguments;
 use super::browse::{printable, revision};
+use super::consent::{self, Consent};
 use super::contract::Output;
 use super::etcdctl::{EtcdctlArguments, without_to};
 use super::point::PointArguments;
 use super::progress::Progress;
 use super::runtime;
-use crate::cli::legacy::ExitCode;
-use crate::cli::legacy::confirm;
-use anyhow::{anyhow, bail, ensure};
+use crate::cli::document::Document;
+use anyhow::{bail, ensure};
 use clap::{Arg, Args};
 use connection::Connection;
-use holdfast_policies::outcome::Outcome;
+use holdfast_policies::outcome::{Failure, Kind, Outcome};
 use holdfast_restore::browse::{KeyRange, is_kubernetes};
 use holdfast_restore::revert::{self, Cover, Extent, Plan, RevertError};
 use holdfast_restore::select::Selected;
@@ -90,6 +90,7 @@ fn of_own_key(flag: Arg) -> Arg {
 /// A plan, and what it was made of.
 struct Run<'a> {
     arguments: &'a RevertArguments,
+    outcome: &'a Outcome,
     connection: Connection,
     selected: Selected,
     /// The revision of `selected`.
@@ -99,26 +100,22 @@ struct Run<'a> {
     cover: Cover,
 }
 
-pub(crate) fn run(arguments: &RevertArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &RevertArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let key = arguments.name.as_encoded_bytes().to_vec();
     ensure!(arguments.prefix || !key.is_empty(), "the key is empty; for all keys add --prefix");
     if is_kubernetes(&key, &[]) {
-        return Err(RevertError::Kubernetes(key).into());
+        bail!(Failure::Refused.because(RevertError::Kubernetes(key)));
     }
     runtime()?.block_on(async {
-        let place = arguments.vault.resolve(crate::cli::legacy::outcome())?;
-        let mut vault = place.open_for(&Default::default(), crate::cli::legacy::outcome()).await?;
-        let connection = Connection::open(arguments, &place, &vault).await?;
+        let place = arguments.vault.resolve(outcome)?;
+        let mut vault = place.open_for(&arguments.which, outcome).await?;
+        let connection = Connection::open(arguments, &place, &vault, outcome).await?;
         let range = KeyRange { key, is_prefix: arguments.prefix };
-        let run = Run::plan(arguments, connection, &mut vault, range).await?;
+        let run = Run::plan((arguments, outcome), connection, &mut vault, range).await?;
         run.print_plan()?;
         let mut report = Report::default();
-        let outcome = run.finish(&mut vault, &mut report).await;
-        if arguments.output == Output::Json {
-            run.print_json(&report, outcome.as_ref().err())?;
-            crate::cli::legacy::mark_streamed();
-        }
-        outcome.map(|()| ExitCode::SUCCESS)
+        let done = run.finish(&mut vault, &mut report).await;
+        Ok(run.into_document(&report).failed_with(done.err()))
     })
 }
 
@@ -137,6 +134,7 @@ impl RevertArguments {
         vault: &mut Vault,
         connection: &Connection,
         range: &KeyRange,
+        outcome: &Outcome,
     ) -> anyhow::Result<Selected> {
         let which = self.which.for_range(range);
         which.refuse_future(vault.chain()).await?;
@@ -145,18 +143,25 @@ impl RevertArguments {
             && newest.revision < now
             && which.reaches_beyond(newest)
         {
+            consent::show(outcome);
             self.wait_for_log(vault, now).await?;
             let newest = revert::newest_point(vault.chain()).await?.unwrap_or(newest).revision;
             if newest < now {
-                errln!(
-                    "WARNING: the vault ends at revision {newest}, and etcd is at {now}; \
+                let text = format!(
+                    "the vault ends at revision {newest}, and etcd is at {now}; \
                      `holdfast backup` stores the later changes"
                 );
+                outcome.add(Kind::EarlierState, text);
             }
         }
-        let selected = crate::cli::legacy::outcome().take(which.select(vault.chain()).await?);
-        // legacy: here it refused a loss, unless the state was numbered.
-        Ok(selected)
+        let selected = which.select(vault.chain()).await?;
+        if selected.obstacle().is_some() && !which.is_numbered() {
+            let revision = revision(vault, selected.peek());
+            errln!(
+                "If revision {revision} is the state that you mean, give --revision {revision}."
+            );
+        }
+        Ok(outcome.take(selected))
     }
 
     /// Returns false if the vault has no log.
@@ -172,19 +177,19 @@ impl RevertArguments {
 
 impl<'a> Run<'a> {
     async fn plan(
-        arguments: &'a RevertArguments,
+        (arguments, outcome): (&'a RevertArguments, &'a Outcome),
         connection: Connection,
         vault: &mut Vault,
         range: KeyRange,
     ) -> anyhow::Result<Run<'a>> {
-        let selected = arguments.select(vault, &connection, &range).await?;
+        let selected = arguments.select(vault, &connection, &range, outcome).await?;
         let revision = revision(vault, &selected);
         let progress = Progress::reading("Comparing", vault.store(), 0);
         let source = (vault.chain(), &selected);
         let plan = Plan::make(source, &connection.client, range, arguments.extent()).await?;
         let cover = Cover::find(vault.chain(), &plan).await?;
         drop(progress);
-        let run = Run { arguments, connection, selected, revision, plan, cover };
+        let run = Run { arguments, outcome, connection, selected, revision, plan, cover };
         run.check_choice()?;
         Ok(run)
     }
@@ -196,12 +201,12 @@ impl<'a> Run<'a> {
             && arguments.which.is_by_deletion()
             && self.connection.is_backed_up()
         {
-            bail!(
+            bail!(Failure::Refused.because(format!(
                 "nothing was changed: the vault does not know yet that {} was deleted. Run \
                  `holdfast backup` first, or give --revision {}, its newest state",
                 printable(key),
                 self.cover.revision
-            );
+            )));
         }
         let key = printable(&self.plan.range.key);
         let none = match arguments.prefix {
@@ -209,21 +214,20 @@ impl<'a> Run<'a> {
             false => format!("{key} did not exist in revision {revision}"),
         };
         if !arguments.prefix && key.ends_with('/') {
-            errln!(
-                "WARNING: this reverts only the key {key} itself; for those below it, add --prefix"
-            );
+            let text =
+                format!("this reverts only the key {key} itself; for those below it, add --prefix");
+            self.outcome.add(Kind::AsRequested, text);
         }
         if self.plan.is_empty() {
             let hint = if arguments.prefix { "" } else { "; for a prefix, add --prefix" };
             // That is also the state after a printed command that only deletes.
             let may_be_done = arguments.prune && arguments.which.is_numbered();
-            ensure!(may_be_done, "{none}, and etcd has no such key now{hint}");
-            errln!("WARNING: {none}, and etcd has no such key now{hint}");
+            let text = format!("{none}, and etcd has no such key now{hint}");
+            ensure!(may_be_done, Failure::NotFound.because(text));
+            self.outcome.add(Kind::AsRequested, text);
         }
-        ensure!(
-            arguments.prune || !self.plan.wants_nothing(),
-            "{none}. Add --prune to delete what was made since"
-        );
+        let text = format!("{none}. Add --prune to delete what was made since");
+        ensure!(arguments.prune || !self.plan.wants_nothing(), Failure::NotFound.because(text));
         Ok(())
     }
 
@@ -237,24 +241,30 @@ impl<'a> Run<'a> {
             return self.judge(&self.plan, report);
         }
         let cover = self.cover(vault).await?;
+        if cover.lacking > 0 {
+            self.outcome.add(Kind::ContentUnsaved, self.lacking(&cover));
+        }
         if arguments.dry_run {
-            if cover.lacking > 0 {
-                errln!("WARNING: {}", self.lacking(&cover));
-            }
+            consent::permit(self.outcome, Consent::Unattended)?;
             outln!("Nothing was changed (--dry-run).");
             return Ok(());
         }
-        let covered = cover.admit(&self.plan);
-        let covered =
-            covered.ok_or_else(|| anyhow!("nothing was changed: {}", self.lacking(&cover)))?;
-        self.print_commands(vault, &cover, report);
-        confirm(&format!("Change {}?", text::count(self.plan.writes(), "key")), arguments.yes)?;
+        // A refusal has no use for the commands.
+        let is_clear = self.outcome.permit().is_ok();
+        if is_clear {
+            self.print_commands(vault, &cover, report);
+        }
+        let question = format!("Change {}?", text::count(self.plan.writes(), "key"));
+        let permit = consent::permit(self.outcome, Consent::unless(arguments.yes, &question))?;
+        if !is_clear {
+            self.print_commands(vault, &cover, report);
+        }
 
         let (sent, total) = (Arc::new(AtomicU64::new(0)), self.plan.write_bytes);
         let shown = Arc::clone(&sent);
         let progress = Progress::start("Writing", move || (shown.load(Ordering::Relaxed), total));
         let compared = async {
-            revert::write(covered, client, &mut report.written, &sent).await?;
+            revert::write((&self.plan, &permit), client, &mut report.written, &sent).await?;
             self.plan.again(client).await
         };
         let compared = compared.await;
@@ -262,16 +272,17 @@ impl<'a> Run<'a> {
         let changed = text::count(report.written.keys, "key");
         outln!("Changed {changed} of {}.", self.plan.writes());
         let after = compared.map_err(|error| {
-            anyhow!("{error}. The revert may be incomplete; the command above resumes it")
+            let advice = "The revert may be incomplete; the command above resumes it";
+            super::failure::reword(&error.into(), |text| format!("{text}. {advice}"))
         })?;
         self.judge(&after, report)
     }
 
     /// Gives the revision log the time to catch up.
     async fn cover(&self, vault: &mut Vault) -> anyhow::Result<Cover> {
-        let may_wait = self.connection.is_backed_up() && !self.arguments.dry_run;
-        if may_wait
+        if self.connection.is_backed_up()
             && !self.cover.is_exact
+            && (self.cover.lacking > 0 || !self.arguments.dry_run)
             && self.arguments.wait_for_log(vault, self.plan.etcd_revision).await?
         {
             let _progress = Progress::reading("Comparing", vault.store(), 0);

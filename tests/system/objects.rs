@@ -171,10 +171,20 @@ fn out(output: CommandOutput) -> String {
     output.out
 }
 
+/// All that a command prints, which must succeed.
+fn success(output: &CommandOutput) -> String {
+    assert!(output.succeeded, "{}", everything(output));
+    everything(output)
+}
+
+fn everything(output: &CommandOutput) -> String {
+    format!("{}{}", output.out, messages(output))
+}
+
 /// All that a command prints, which must fail.
 fn failure(output: &CommandOutput) -> String {
     assert!(!output.succeeded, "{}", output.out);
-    format!("{}{}", output.out, messages(output))
+    everything(output)
 }
 
 #[track_caller]

@@ -1,11 +1,12 @@
 //! Chooses the deletions that a command means. All lists here are oldest first.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use super::group::Deletion;
 use super::mark::{Distance, Mark, Pause, Period};
 use super::timeline::{Breaks, Timeline};
 use super::trace::{GoneIn, Trace};
+use crate::layout::Place;
 
 /// Leaves out the controllers' deletions, if there are others.
 fn deliberate<'d, 't>(all: impl Iterator<Item = &'d Deletion<'t>>) -> Vec<&'d Deletion<'t>> {
@@ -73,7 +74,7 @@ pub fn last_keys<'t>(
 }
 
 /// The objects that `matches` among those that were deleted in a period, without what they took.
-/// Of two deletions of one object or release the first counts, because it has the original.
+/// Of two deletions of one object or release the first counts, and [`twice`] names the others.
 /// What may have gone on purpose counts only if `is_named`.
 pub fn between<'t>(
     deletions: &[Deletion<'t>],
@@ -102,8 +103,38 @@ pub fn between<'t>(
     chosen
 }
 
+/// An object that was deleted more than once, with different contents.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Twice {
+    /// The object.
+    pub place: Place,
+    /// The revisions that identify its first deletion, and the last one with another content.
+    pub deletions: [i64; 2],
+}
+
+/// The objects of which a period does not tell which content is wanted.
+pub fn twice(deletions: &[Deletion<'_>], period: Period) -> Vec<Twice> {
+    let mut lives = HashMap::<_, Vec<_>>::new();
+    for deletion in deletions {
+        let counts = |trace: &&Trace| period.overlaps(trace.began.served) && !trace.is_routine();
+        for trace in deletion.traces().filter(counts) {
+            lives.entry(&trace.key).or_default().push((trace, deletion.began().revision));
+        }
+    }
+    let content = |trace: &Trace| (trace.relations().content_digest, trace.volume().cloned());
+    let differing = lives.into_values().filter_map(|all| {
+        let (first, began) = *all.iter().min_by_key(|(trace, _)| trace.began)?;
+        let others = all.iter().filter(|(trace, _)| content(trace) != content(first));
+        let (_, later) = others.max_by_key(|(trace, _)| trace.began)?;
+        Some(Twice { place: first.place.clone(), deletions: [began, *later] })
+    });
+    let mut found = Vec::from_iter(differing);
+    found.sort_by(|a, b| a.place.cmp(&b.place));
+    found
+}
+
 /// The matching objects of a period that are not back, and that [`between`] leaves out unless they
-/// are named.
+/// are named. A Node that an autoscaler has removed is not missed.
 #[doc(hidden)]
 pub fn left_out<'t>(
     deletions: &[Deletion<'t>],
@@ -111,6 +142,7 @@ pub fn left_out<'t>(
     matches: impl Fn(&Trace) -> bool,
 ) -> Vec<&'t Trace> {
     let unnamed = deletions.iter().filter(|one| !one.is_routine && one.needs_name());
+    let unnamed = unnamed.filter(|one| !one.roots[0].trace.relations().is_scaled_away);
     let is_meant = |trace: &&Trace| period.overlaps(trace.began.served) && matches(trace);
     unnamed.flat_map(Deletion::missing).filter(is_meant).collect()
 }

@@ -469,6 +469,29 @@ fn an_owned_object_is_routine_only_once_it_is_back_and_no_period_returns_it_or_a
 }
 
 #[test]
+fn a_period_is_ambiguous_only_for_an_object_that_was_deleted_with_two_contents() {
+    for (later, expected) in [("leaked", None), ("rotated", Some([10, 500]))] {
+        let life = |revision: i64, value: &str| {
+            let metadata = json!({"uid": revision.to_string(), "labels": {"key": value}});
+            trace("secrets/shop/db", (revision, revision), metadata)
+        };
+        let traces = [life(10, "leaked"), life(500, later)];
+        let found = choice::twice(&group(&traces), Period::ALWAYS);
+        assert_eq!(found.first().map(|one| one.deletions), expected);
+    }
+}
+
+#[test]
+fn a_period_misses_a_node_unless_an_autoscaler_has_removed_it() {
+    for (taint, missed) in [("dedicated", 1), ("ToBeDeletedByClusterAutoscaler", 0)] {
+        let mut node = trace("minions/w2", (11, 11), json!({"uid": "n"}));
+        let object = Object::from(json!({"spec": {"taints": [{"key": taint}]}}));
+        node.version = node.version.map(|version| version.with_object(Some(&object)));
+        assert_eq!(choice::left_out(&group([&node]), Period::ALWAYS, |_| true).len(), missed);
+    }
+}
+
+#[test]
 fn what_went_at_once_is_grouped_whatever_the_order_of_its_keys() {
     let traces = [
         trace("configmaps/gone/a", (5, 5), json!({"uid": "a"})),

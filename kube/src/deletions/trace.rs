@@ -17,6 +17,9 @@ use crate::undelete::{is_unfinished, volume_of};
 /// Stands for the controller of an APIService that the API server makes by itself.
 const API_SERVER: &str = "the API server";
 
+/// The taints with which the Cluster Autoscaler and Karpenter mark a Node that they remove.
+const SCALE_DOWN_TAINTS: [&str; 2] = ["ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted"];
+
 /// What one write of a key says about its deletion.
 #[derive(Debug, Clone, Default)]
 pub struct Version {
@@ -51,6 +54,8 @@ pub struct Relations {
     /// Whether an `undelete` had created it and not finished.
     pub is_unfinished: bool,
     pub(super) had_finished: bool,
+    /// It is a Node that an autoscaler was removing.
+    pub(super) is_scaled_away: bool,
     /// It has addresses of a Service that no controller has written.
     has_manual_addresses: bool,
     /// The Service whose hand-written addresses it has, or the account whose token it is.
@@ -178,6 +183,10 @@ impl Relations {
             is_uninstalled: is_uninstalled(object),
             is_unfinished: is_unfinished(object),
             had_finished: is_finished_pod(object),
+            is_scaled_away: object
+                .list("/spec/taints")
+                .iter()
+                .any(|taint| SCALE_DOWN_TAINTS.iter().any(|key| taint["key"] == *key)),
             has_manual_addresses: has_manual_addresses(object),
             part_of: part_of(object),
             volume: volume_of(object),

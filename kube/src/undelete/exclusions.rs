@@ -4,6 +4,8 @@ use std::collections::{BTreeSet, HashSet};
 use std::fmt;
 use std::str::FromStr;
 
+use holdfast_policies::outcome::{Caveat, Kind};
+
 use super::context::Context;
 use super::live::{Live, Lookup};
 use super::plan::{Action, Plan, Step, doomed};
@@ -90,6 +92,11 @@ impl Step {
 }
 
 impl Plan<'_> {
+    /// Whether `--exclude` names an object.
+    pub fn excludes(&self, place: &Place) -> bool {
+        self.context.options.exclude.iter().any(|own| own.matcher(self.context.state)(place))
+    }
+
     /// Refuses exclusions that name nothing.
     ///
     /// # Errors
@@ -171,7 +178,7 @@ impl Planner<'_> {
             .iter()
             .filter(|exclusion| !exclusion.is_used(&self.context, &self.steps));
         let unused = Vec::from_iter(unused.map(|it| format!("--exclude {it} leaves out nothing")));
-        self.warnings.extend(unused);
+        self.caveats.extend(unused.iter().map(|text| Caveat::new(Kind::AsRequested, text)));
         let excluded = Vec::from_iter(self.steps.iter().filter(|it| it.is_excluded()).cloned());
         let doomed = doomed(&self.steps);
         let going =
@@ -235,9 +242,10 @@ impl Planner<'_> {
                 step.notes.push(format!("its operator may make a new {other}, which is excluded"));
             }
             Lack::Restraint => {
-                let warning = format!("pods start without {other}, which is excluded");
-                if !self.warnings.contains(&warning) {
-                    self.warnings.push(warning);
+                let text = format!("pods start without {other}, which is excluded");
+                let caveat = Caveat::new(Kind::AsRequested, text);
+                if !self.caveats.contains(&caveat) {
+                    self.caveats.push(caveat);
                 }
             }
         }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
 use futures::StreamExt;
+use holdfast_policies::outcome::Permit;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -12,7 +13,7 @@ use super::cluster::{get, get_at, list, member};
 use super::overwrite::{Unwritten, Writer, Written};
 use super::plan::{Action, Plan, Step};
 use super::present::Present;
-use super::report::{Outcome, Report};
+use super::report::{Report, Verdict};
 use super::rules::{self, Stage};
 use super::storage::{Binding, volumes};
 use super::{AT_ONCE, MANAGER, OVERWRITER, fields, has_manager, nodes, operators};
@@ -94,8 +95,8 @@ struct Missing<'p> {
 
 impl Plan<'_> {
     /// Carries it out, and reads the result again. `tell` gets a line whenever it begins to wait.
-    pub async fn execute(&self, tell: &dyn Fn(&str)) -> Report {
-        let mut objects = self.retain(tell).await.objects;
+    pub async fn execute(&self, permit: &Permit, tell: &dyn Fn(&str)) -> Report {
+        let mut objects = self.retain(permit, tell).await.objects;
         let start = |step: &Step| Progress {
             notes: step.notes.clone(),
             setback: if let Action::Blocked(why) = &step.action {
@@ -125,11 +126,11 @@ impl Plan<'_> {
             pause = (pause * 2).min(2_000);
         }
         self.set_owners(&mut progress).await;
-        let outcomes = self.verify(&mut progress, tell).await;
-        let line = |((step, progress), outcome): ((&Step, Progress), Outcome)| {
-            (step.place.clone(), outcome, progress.notes)
+        let verdicts = self.verify(&mut progress, tell).await;
+        let line = |((step, progress), verdict): ((&Step, Progress), Verdict)| {
+            (step.place.clone(), verdict, progress.notes)
         };
-        objects.extend(self.steps.iter().zip(progress).zip(outcomes).map(line));
+        objects.extend(self.steps.iter().zip(progress).zip(verdicts).map(line));
         Report { objects, is_verbose: self.context.options.is_verbose }
     }
 

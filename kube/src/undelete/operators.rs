@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_policies::outcome::{Caveat, Kind};
 use serde_json::Value;
 
 use super::live::{Live, Lookup};
@@ -186,12 +187,21 @@ impl Planner<'_> {
             let mut running = Vec::new();
             for place in BTreeSet::from_iter(likeliest.flat_map(|(_, holder)| &holder.workloads)) {
                 if !self.postpone(place) && self.may_run(place, live) {
-                    running.push(title(place));
+                    running.push(place);
                 }
             }
-            if exposed.count > 0 && (best != Some(Grant::Explicit) || !running.is_empty()) {
-                self.warnings.push(warning(&folder, &exposed, &running));
+            let kind = match (best == Some(Grant::Explicit), running.is_empty()) {
+                _ if exposed.count == 0 => continue,
+                (true, true) => continue,
+                (true, false) if self.context.options.keep_going => Kind::AsRequested,
+                (true, false) => Kind::OperatorRunning,
+                (false, _) => Kind::OperatorUnknown,
+            };
+            let mut text = warning(&folder, &exposed, &running);
+            if kind == Kind::OperatorRunning {
+                text += &way_on(&running, live);
             }
+            self.caveats.push(Caveat::new(kind, plain(&text)));
         }
     }
 
@@ -225,11 +235,11 @@ impl Planner<'_> {
     }
 }
 
-fn warning(folder: &str, exposed: &Exposed, running: &[String]) -> String {
+fn warning(folder: &str, exposed: &Exposed, running: &[&Place]) -> String {
     let mut clues = Vec::new();
     if !running.is_empty() {
         let more = if running.len() > MAX_NAMED { ", and more" } else { "" };
-        let named = running[..running.len().min(MAX_NAMED)].join(", ");
+        let named = Vec::from_iter(running.iter().copied().take(MAX_NAMED).map(title)).join(", ");
         clues.push(format!("{named}{more} may write that status"));
     }
     if !exposed.writers.is_empty() {
@@ -237,12 +247,26 @@ fn warning(folder: &str, exposed: &Exposed, running: &[String]) -> String {
         clues.push(format!("its field manager was {}", writers.join(", ")));
     }
     let colon = if clues.is_empty() { "" } else { ": " };
-    let text = format!(
+    format!(
         "each new {} ({}) lacks its status for a moment, so its operator may run finished work \
          again. Stop the operator first{colon}{}",
         type_name(folder),
         exposed.count,
         clues.join("; ")
-    );
-    plain(&text).into_owned()
+    )
+}
+
+/// A DaemonSet has no replicas, and an operator that returns with the plan cannot be stopped yet.
+fn way_on(running: &[&Place], live: &Live) -> String {
+    let is_scalable = |place: &&&Place| {
+        place.folder != "daemonsets" && !matches!(live.object(place), Lookup::Absent)
+    };
+    let scale = |Place { folder, namespace, name }: &Place| {
+        format!("`kubectl scale {}/{name} -n {namespace} --replicas 0`", type_name(folder))
+    };
+    let commands = running.iter().filter(is_scalable).take(MAX_NAMED).copied().map(scale);
+    match Vec::from_iter(commands).join(" and ") {
+        commands if commands.is_empty() => ". If a second run is harmless, add --keep-going".into(),
+        commands => format!(". Run {commands}, or add --keep-going if a second run is harmless"),
+    }
 }

@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_policies::outcome::Noted;
+
 use super::Options;
 use super::cluster::{collection, member};
 use super::context::{Context, Request};
@@ -16,7 +18,7 @@ use super::storage::{Binding, Risk};
 use crate::State;
 use crate::client::{ApiError, Client};
 use crate::layout::{DEFINITIONS, NAMESPACES, Place};
-use crate::print::title;
+
 use crate::resources::Resource;
 
 pub(super) const ORPHANED: &str = "the garbage collector is about to delete the old one";
@@ -84,8 +86,7 @@ pub struct Step {
 pub struct Plan<'a> {
     /// In the order in which they are taken.
     pub steps: Vec<Step>,
-    /// What the plan may lack.
-    pub warnings: Vec<String>,
+
     /// Whether it should not be begun, since the user lacks the rights for a part of it.
     pub lacks_rights: bool,
     pub(super) context: Context<'a>,
@@ -159,16 +160,6 @@ pub(super) fn doomed(steps: &[Step]) -> BTreeSet<Place> {
     going.map(|step| step.place.clone()).collect()
 }
 
-/// The warning for steps that replace content which no backup has.
-pub(super) fn unsaved_warning(unsaved: &[&Step]) -> Option<String> {
-    Some(format!(
-        "the backup lacks the present version of {} of these objects, such as {}; to be able to \
-         return to it, run `holdfast backup` first",
-        unsaved.len(),
-        title(&unsaved.first()?.place)
-    ))
-}
-
 impl<'a> Plan<'a> {
     /// Plans the return of `roots`, and of all that went with them, as they are in `state`.
     ///
@@ -179,7 +170,7 @@ impl<'a> Plan<'a> {
         roots: &[Place],
         client: &'a Client,
         options: Options,
-    ) -> Result<Plan<'a>, ApiError> {
+    ) -> Result<Noted<Plan<'a>>, ApiError> {
         Plan::of(state, roots, client, Request { options, ..Request::default() }).await
     }
 
@@ -193,37 +184,26 @@ impl<'a> Plan<'a> {
         roots: &[Place],
         client: &'a Client,
         request: Request<'a>,
-    ) -> Result<Plan<'a>, ApiError> {
+    ) -> Result<Noted<Plan<'a>>, ApiError> {
         let (start, mut live) = (Planner::new(state, roots, request), Live::default());
         loop {
             let plan = start.clone().decide(&live);
             if live.is_complete() {
-                return Ok(Plan {
+                let made = Plan {
                     steps: plan.steps,
-                    warnings: plan.warnings,
                     lacks_rights: plan.lacks_rights,
                     context: plan.context,
                     client,
                     risks: plan.risks,
                     own_webhooks: plan.own_webhooks,
                     left_out: plan.left_out,
-                });
+                };
+                return Ok(Noted::new(made).with(plan.caveats));
             }
             drop(plan);
             let questions = live.take_questions();
             live.extend(live::read(client, &start.context, questions).await?);
         }
-    }
-
-    /// Warns if `--overwrite` replaces content that was written after the backup's newest revision.
-    /// It cannot tell after a restore of etcd, so Holdfast compares the content instead.
-    pub fn warn_of_unsaved(&mut self, newest: i64) {
-        let is_later = |step: &&Step| {
-            self.context.options.overwrite
-                && matches!(step.action, Action::Overwrite | Action::Finish)
-                && step.live.as_ref().is_some_and(|live| live.revision > Some(newest))
-        };
-        self.warnings.extend(unsaved_warning(&Vec::from_iter(self.steps.iter().filter(is_later))));
     }
 
     /// Whether an object stays that is not the one that was asked for.

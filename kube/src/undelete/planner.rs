@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeSet, HashSet};
 
+use holdfast_policies::outcome::{Caveat, Kind};
+
 use super::context::{Context, Request};
 use super::live::{Live, Lookup};
 use super::overwrite::Untouched;
-use super::plan::{Action, ORPHANED, Step, doomed, unsaved_warning};
+use super::plan::{Action, ORPHANED, Step, doomed};
 use super::present::{Present, owner_uids};
 use super::rules::{self, Stage};
 use super::storage::Risk;
@@ -20,7 +22,7 @@ use crate::{Object, State, Unknown};
 pub(super) struct Planner<'a> {
     pub(super) context: Context<'a>,
     pub(super) steps: Vec<Step>,
-    pub(super) warnings: Vec<String>,
+    pub(super) caveats: Vec<Caveat>,
     pub(super) lacks_rights: bool,
     pub(super) risks: Vec<Risk>,
     pub(super) own_webhooks: BTreeSet<String>,
@@ -39,7 +41,7 @@ impl<'a> Planner<'a> {
         let mut planner = Planner {
             context: Context::new(state, request, scope.meant),
             steps: Vec::new(),
-            warnings: Vec::new(),
+            caveats: Vec::new(),
             lacks_rights: false,
             risks: Vec::new(),
             own_webhooks: BTreeSet::new(),
@@ -127,7 +129,15 @@ impl<'a> Planner<'a> {
         };
         if self.context.options.overwrite && self.context.newest.is_some() {
             let unsaved = Vec::from_iter(self.steps.iter().filter(is_unsaved));
-            self.warnings.extend(unsaved_warning(&unsaved));
+            self.caveats.extend(unsaved.first().map(|first| {
+                let text = format!(
+                    "the backup lacks the present version of {} of these objects, such as {}. Run \
+                     `holdfast backup`, and then this command again",
+                    unsaved.len(),
+                    title(&first.place)
+                );
+                Caveat::new(Kind::ContentUnsaved, text)
+            }));
         }
     }
 
@@ -142,12 +152,13 @@ impl<'a> Planner<'a> {
                     .is_ok_and(|it| it.is_terminating() && it.controller().is_none())
         };
         let going = Vec::from_iter(steps.iter().filter(is_going));
-        self.warnings.extend(going.first().map(|first| {
-            format!(
+        self.caveats.extend(going.first().map(|first| {
+            let text = format!(
                 "objects that were terminating at this moment need an earlier one: {}, such as {}",
                 going.len(),
                 title(&first.place)
-            )
+            );
+            Caveat::new(Kind::NotAllBack, text)
         }));
     }
 
@@ -164,12 +175,13 @@ impl<'a> Planner<'a> {
                 Lookup::Unreadable(_) => unknown.push(place),
             }
         }
-        self.warnings.extend(unknown.first().map(|first| {
-            format!(
+        self.caveats.extend(unknown.first().map(|first| {
+            let text = format!(
                 "objects that cannot be read may have been deleted too: {}, such as {}",
                 unknown.len(),
                 title(first)
-            )
+            );
+            Caveat::new(Kind::ValueUnreadable, text)
         }));
     }
 

@@ -15,7 +15,7 @@ const VOLUMES: &str = "The contents of volumes are not in etcd: a PVC gets back 
 
 /// What became of an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub enum Verdict {
     /// It is back. Since then these fields have changed, or the cluster has changed them.
     Restored(Vec<String>),
     /// It is back, but does not work as it did.
@@ -36,7 +36,7 @@ pub enum Outcome {
 #[derive(Debug, Clone)]
 pub struct Report {
     /// Each object, with notes.
-    pub objects: Vec<(Place, Outcome, Vec<String>)>,
+    pub objects: Vec<(Place, Verdict, Vec<String>)>,
     pub(super) is_verbose: bool,
 }
 
@@ -197,9 +197,9 @@ impl fmt::Display for Plan<'_> {
                 "\nWorkloads are held back while something else in their namespace is blocked."
             )?;
         }
-        self.warnings.iter().try_for_each(|warning| write!(f, "\nWARNING: {warning}"))?;
+
         if !self.risks.is_empty() {
-            f.write_str("\nWARNING: what is marked RETAIN can be destroyed at any moment until this plan is carried out.")?;
+            f.write_str("\nWhat is marked RETAIN can be destroyed at any moment until this plan is carried out.")?;
         }
         if self.writes() {
             write!(f, "\n{VOLUMES}")?;
@@ -210,29 +210,29 @@ impl fmt::Display for Plan<'_> {
 
 impl Report {
     fn lines(&self) -> Vec<Line<'_>> {
-        let words = |outcome: &Outcome| match outcome {
-            Outcome::Restored(fields) => ("restored", differing(fields)),
-            Outcome::NotReady(reason) => ("NOT READY", Some(reason.clone())),
-            Outcome::Changed(reason) => ("CHANGED", Some(reason.clone())),
-            Outcome::Retained(advice) => ("retained", Some(advice.clone())),
-            Outcome::Kept(fields) => ("kept", differing(fields)),
-            Outcome::Skipped(reason) => ("skipped", Some((*reason).to_owned())),
-            Outcome::Failed(reason) => ("FAILED", Some(reason.clone())),
+        let words = |verdict: &Verdict| match verdict {
+            Verdict::Restored(fields) => ("restored", differing(fields)),
+            Verdict::NotReady(reason) => ("NOT READY", Some(reason.clone())),
+            Verdict::Changed(reason) => ("CHANGED", Some(reason.clone())),
+            Verdict::Retained(advice) => ("retained", Some(advice.clone())),
+            Verdict::Kept(fields) => ("kept", differing(fields)),
+            Verdict::Skipped(reason) => ("skipped", Some((*reason).to_owned())),
+            Verdict::Failed(reason) => ("FAILED", Some(reason.clone())),
         };
         self.objects
             .iter()
-            .map(|(place, outcome, notes)| line(place, words(outcome), notes))
+            .map(|(place, verdict, notes)| line(place, words(verdict), notes))
             .collect()
     }
 
     /// Whether everything is back, and as ready as it was.
     pub fn is_whole(&self) -> bool {
         !self
-            .has(|it| matches!(it, Outcome::Failed(_) | Outcome::NotReady(_) | Outcome::Changed(_)))
+            .has(|it| matches!(it, Verdict::Failed(_) | Verdict::NotReady(_) | Verdict::Changed(_)))
     }
 
-    fn has(&self, test: impl Fn(&Outcome) -> bool) -> bool {
-        self.objects.iter().any(|(_, outcome, _)| test(outcome))
+    fn has(&self, test: impl Fn(&Verdict) -> bool) -> bool {
+        self.objects.iter().any(|(_, verdict, _)| test(verdict))
     }
 
     /// Each object with what became of it.
@@ -244,8 +244,8 @@ impl Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write(f, &self.lines(), self.is_verbose)?;
-        let has_failed = self.has(|it| matches!(it, Outcome::Failed(_)));
-        let has_changed = self.has(|it| matches!(it, Outcome::Changed(_)));
+        let has_failed = self.has(|it| matches!(it, Verdict::Failed(_)));
+        let has_changed = self.has(|it| matches!(it, Verdict::Changed(_)));
         f.write_str(match (has_failed, self.is_whole()) {
             (true, _) => "\nNot everything is back. Remove the cause and run the same command again: it goes on from here.",
             (false, false) if has_changed => "\nNot everything has its old content. Stop what changes it, and run the command again with --overwrite.",

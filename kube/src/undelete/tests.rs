@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_policies::outcome::Kind;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -180,7 +181,8 @@ impl Cluster {
             format!("{} {:?} {:?} {:?}", step.place.name, step.action, step.shortfall, step.notes)
         });
         let risks = plan.risks.iter().map(|risk| format!("RETAIN {}", risk.place.name));
-        Vec::from_iter(risks.chain(steps).chain(plan.warnings.clone())).join("\n")
+        let caveats = plan.caveats.iter().map(|caveat| caveat.text().to_owned());
+        Vec::from_iter(risks.chain(steps).chain(caveats)).join("\n")
     }
 }
 
@@ -209,7 +211,8 @@ fn check_volumes(
             cluster.objects.get(&volume).map(|own| &own["spec"]["persistentVolumeReclaimPolicy"]);
         let is_retained = plan.risks.iter().any(|risk| risk.place == volume);
         let command = format!("kubectl patch pv {} ", volume.name);
-        let is_told = plan.warnings.iter().any(|warning| warning.contains(&command));
+        let is_told =
+            plan.caveats.iter().any(|own| !own.is_note() && own.text().contains(&command));
         prop_assert!(
             !is_left || policy.is_none_or(|own| own == "Retain") || is_retained || is_told
         );
@@ -294,7 +297,7 @@ proptest! {
         for step in &plan.steps {
             prop_assert!(!step.action.writes() || !cluster.unreadable.contains(&step.place));
             let is_unsaved = cluster.objects.get(&step.place) != newest.objects.get(&step.place);
-            let has_warned = plan.warnings.iter().any(|text| text.contains("lacks the present"));
+            let has_warned = plan.caveats.iter().any(|own| own.kind() == Kind::ContentUnsaved);
             let is_lost = step.action == Action::Overwrite && is_unsaved;
             prop_assert!(!is_lost || has_warned || is_revert);
         }
@@ -421,7 +424,7 @@ fn an_overwrite_holds_only_for_what_the_plan_has_shown() {
     let request = Request { options, newest: Some(&state), ..Request::default() };
     let plan = cluster.plan(&state, std::slice::from_ref(&db), request);
     let step = plan.steps.iter().find(|step| step.place == db).unwrap();
-    assert!(step.action == Action::Overwrite && plan.warnings[0].contains("lacks the present"));
+    assert!(step.action == Action::Overwrite && plan.caveats[0].stops());
     for (pointer, value, holds) in [
         ("/status/replicas", 0, true),
         ("/spec/minReadySeconds", 6, false),

@@ -16,7 +16,7 @@ use super::execute::{Progress, Setback, repeated};
 use super::overwrite::{replaced_values, set_managers};
 use super::plan::{Action, Plan, Step};
 use super::present::Present;
-use super::report::Outcome;
+use super::report::Verdict;
 use super::storage::volume_of;
 use super::{AT_ONCE, MANAGER, OVERWRITER, fields, rules, versions};
 use crate::Object;
@@ -30,7 +30,7 @@ impl Plan<'_> {
         &self,
         progress: &mut [Progress],
         tell: &dyn Fn(&str),
-    ) -> Vec<Outcome> {
+    ) -> Vec<Verdict> {
         let began = Instant::now();
         if progress.iter().any(|it| it.is_ours) {
             tell("Reading everything again after a pause.");
@@ -38,10 +38,10 @@ impl Plan<'_> {
             let mut has_told = false;
             while !unready.is_empty() && began.elapsed() < self.context.options.wait {
                 sleep(Duration::from_secs(1)).await;
-                let outcomes = self.check_all(&unready, progress).await;
-                let pairs = unready.into_iter().zip(outcomes);
+                let verdicts = self.check_all(&unready, progress).await;
+                let pairs = unready.into_iter().zip(verdicts);
                 unready = pairs
-                    .filter(|it| matches!(it.1, Outcome::NotReady(_)))
+                    .filter(|it| matches!(it.1, Verdict::NotReady(_)))
                     .map(|it| it.0)
                     .collect();
                 if let Some(first) =
@@ -54,29 +54,29 @@ impl Plan<'_> {
             sleep_until(began + PAUSE.min(self.context.options.wait.max(Duration::from_secs(2))))
                 .await;
         }
-        let mut outcomes = self.check_all(&Vec::from_iter(0..self.steps.len()), progress).await;
+        let mut verdicts = self.check_all(&Vec::from_iter(0..self.steps.len()), progress).await;
         let uids = self.new_uids(progress);
         for of_roots in [false, true] {
             if of_roots
                 && !self.context.options.keep_going
-                && outcomes.iter().any(|it| matches!(it, Outcome::Failed(_)))
+                && verdicts.iter().any(|it| matches!(it, Verdict::Failed(_)))
             {
                 break;
             }
-            let all = self.steps.iter().zip(&mut outcomes).zip(&*progress);
+            let all = self.steps.iter().zip(&mut verdicts).zip(&*progress);
             let ours = all.filter_map(|(it, progress)| progress.is_ours.then_some(it));
-            let due = ours.filter(|(step, outcome)| {
+            let due = ours.filter(|(step, verdict)| {
                 step.is_root() == of_roots
                     && matches!(
-                        outcome,
-                        Outcome::Restored(_) | Outcome::NotReady(_) | Outcome::Changed(_)
+                        verdict,
+                        Verdict::Restored(_) | Verdict::NotReady(_) | Verdict::Changed(_)
                     )
             });
-            let each = due.map(async |(step, outcome)| {
-                let is_changed = matches!(outcome, Outcome::Changed(_));
+            let each = due.map(async |(step, verdict)| {
+                let is_changed = matches!(verdict, Verdict::Changed(_));
                 let released = repeated(async || self.release(step, &uids, is_changed).await).await;
                 if let Err(setback) = released {
-                    *outcome = Outcome::Failed(format!(
+                    *verdict = Verdict::Failed(format!(
                         "it exists, but lacks its field managers: {}",
                         setback.reason()
                     ));
@@ -84,36 +84,36 @@ impl Plan<'_> {
             });
             futures::stream::iter(each).buffer_unordered(AT_ONCE).collect::<()>().await;
         }
-        outcomes
+        verdicts
     }
 
-    async fn check_all(&self, places: &[usize], progress: &[Progress]) -> Vec<Outcome> {
+    async fn check_all(&self, places: &[usize], progress: &[Progress]) -> Vec<Verdict> {
         let checks = places.iter().map(async |at| {
             let checked =
                 repeated(async || self.check(&self.steps[*at], &progress[*at]).await).await;
             checked.unwrap_or_else(|it| {
-                Outcome::Failed(format!("it cannot be read again: {}", it.reason()))
+                Verdict::Failed(format!("it cannot be read again: {}", it.reason()))
             })
         });
         futures::stream::iter(checks).buffered(AT_ONCE).collect().await
     }
 
-    async fn check(&self, step: &Step, progress: &Progress) -> Result<Outcome, Setback> {
+    async fn check(&self, step: &Step, progress: &Progress) -> Result<Verdict, Setback> {
         match (&step.action, &progress.setback) {
-            (Action::Skip(reason), _) => return Ok(Outcome::Skipped(reason)),
-            (_, Some(setback)) => return Ok(Outcome::Failed(setback.reason().to_owned())),
+            (Action::Skip(reason), _) => return Ok(Verdict::Skipped(reason)),
+            (_, Some(setback)) => return Ok(Verdict::Failed(setback.reason().to_owned())),
             _ => {}
         }
         let live = get(self.client, &step.path()).await?;
         let live =
             live.filter(|it| Some(it.uid()) == progress.uid.as_deref() && !it.is_terminating());
         Ok(match live {
-            None if step.is_adopted => Outcome::Skipped("its controller has replaced it"),
-            None if progress.is_ours => Outcome::Failed("it was deleted again".to_owned()),
-            None => Outcome::Failed("it was deleted meanwhile; run the command again".to_owned()),
+            None if step.is_adopted => Verdict::Skipped("its controller has replaced it"),
+            None if progress.is_ours => Verdict::Failed("it was deleted again".to_owned()),
+            None => Verdict::Failed("it was deleted meanwhile; run the command again".to_owned()),
             Some(live) if !progress.is_ours => self
                 .shortfall(step, &live)
-                .map_or_else(|| Outcome::Kept(progress.differences.clone()), Outcome::NotReady),
+                .map_or_else(|| Verdict::Kept(progress.differences.clone()), Verdict::NotReady),
             Some(live) => self.judge(step, progress, &self.context.old(step)?, &live),
         })
     }
@@ -135,17 +135,17 @@ impl Plan<'_> {
     }
 
     /// What became of an object that this run or an earlier one has written.
-    fn judge(&self, step: &Step, progress: &Progress, old: &Object, live: &Object) -> Outcome {
+    fn judge(&self, step: &Step, progress: &Progress, old: &Object, live: &Object) -> Verdict {
         let change = match &progress.written {
             Some(written) => written.reversal(live),
             None => replaced_values(old, live),
         };
         if let Some(change) = change {
-            return Outcome::Changed(change);
+            return Verdict::Changed(change);
         }
         rules::unready(old, live).or_else(|| versions::unfinished_rollout(old, live)).map_or_else(
-            || Outcome::Restored(fields::differences(&self.context.served(&step.place, old), live)),
-            Outcome::NotReady,
+            || Verdict::Restored(fields::differences(&self.context.served(&step.place, old), live)),
+            Verdict::NotReady,
         )
     }
 

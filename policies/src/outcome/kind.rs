@@ -220,6 +220,37 @@ kinds! {
 
     // `revert`, `deleted`, `log` and `kube`.
 
+    /// Damage, or a gap inside the log's window, may hide changes.
+    ChangesHidden => DOUBT,
+    /// The vault has only snapshots of some time, or begins later.
+    SnapshotsOnly => note("the vault was not set up to record more of that time"),
+    /// The revision log has not caught up with the cluster, so the last deletion may be another.
+    LogBehind => DOUBT,
+    /// No backup has the content that would be replaced.
+    ContentUnsaved => LOSS,
+    /// An object was deleted twice in the period, with different contents.
+    DeletedTwice => DOUBT,
+    /// An operator runs, and would see finished work as new.
+    OperatorRunning => DOUBT,
+    /// Custom resources return with their status, and no role names their operator.
+    OperatorUnknown => note("no operator is known to run, so a refusal could name none to stop"),
+    /// Something that was asked for is not back, or may not be. The rest is worth having.
+    NotAllBack => LOSS.stops_nothing(),
+    /// Something else was deleted too, or the same object at another time.
+    OtherDeletions => note("the request does not mean those deletions"),
+    /// A disk is about to be destroyed, and Holdfast may not prevent it.
+    DiskAtRisk => UNFINISHED,
+    /// A list has found a disk that is about to be destroyed.
+    DiskReleased => note("the list is whole, and the text has the command that saves the disk"),
+    /// A client's lease, a controller or the API server decides a value.
+    LeftToOwner => note("a revert promises to take nothing from them"),
+    /// An option, or its default, has an effect that may surprise.
+    AsRequested => note("the command line asks for exactly that"),
+    /// The result depends on a value or a field that cannot be decoded.
+    ValueUnreadable => DOUBT.stops_nothing(),
+    /// A value or a field cannot be decoded, and the result only names its object.
+    DetailUnreadable => note("no content of that object is printed or written"),
+
     // `salvage`, `grow`, `join`, `reclaim` and `files`.
 
     /// A part of the member's data is lost or doubtful.

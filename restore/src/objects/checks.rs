@@ -8,6 +8,7 @@ use holdfast_kube::deletions::{Holders, Period, group, is_short_lived};
 use holdfast_kube::layout::Place;
 use holdfast_kube::print::title;
 use holdfast_kube::undelete::{Action, Options, Plan};
+use holdfast_policies::outcome::{Caveat, Kind};
 
 use super::choice::Choice;
 use super::search::{Search, SearchError, When, owned};
@@ -30,11 +31,17 @@ impl Search<'_> {
     ) -> Result<(Choice, Option<State>), SearchError> {
         let needs_newest = options.overwrite;
         if !choice.undone.is_empty() {
+            // This plan only looks. The one that is carried out has its own caveats.
             let later = Plan::make(&choice.state, &choice.roots, client, options).await?;
+            let later = later.peek();
             let has_lost = later.is_blocked()
                 || later.steps.iter().any(|step| step.action.writes())
-                || self.loss(&choice, &later, client).await?.is_some();
+                || self.loss(&choice, later, client).await?.is_some();
             if !has_lost {
+                let first = choice.undone.first();
+                for gap in self.past.gaps_after(first) {
+                    self.weigh(gap, first.map(|trace| trace.began));
+                }
                 let mut earlier = self.before(choice.undone, None, None).await?;
                 earlier.was_created_again = true;
                 return Ok((earlier, Some(choice.state)));
@@ -44,7 +51,7 @@ impl Search<'_> {
     }
 
     async fn newest_state(&self) -> Result<(State, Selected), SearchError> {
-        let (chain, newest) = (self.past.chain, self.past.points.newest().await?.legacy());
+        let (chain, newest) = (self.past.chain, self.past.newest().await?);
         let draft = Draft::read(chain, &newest, self.reader, Box::new(|key| key[0] != "events"));
         Ok((draft.await?.finish(chain, &newest, self.reader)?, newest))
     }
@@ -77,7 +84,8 @@ impl Search<'_> {
             let wanted = self.related(holders.places());
             let all = self.past.search(&wanted, window, |all| holders.all_end_in(all)).await?;
             if holders.has_existing() && !holders.all_end_in(&all) {
-                self.doubt(self.past.beginning(0).as_slice());
+                let beginning = self.past.beginning(0);
+                self.doubt(beginning.map(|text| Caveat::new(Kind::SnapshotsOnly, text)), None);
             }
             // If nothing is gone, the plan of their own deletion shows what that took.
             let with_own = !choice.deletions.is_empty();
@@ -86,7 +94,7 @@ impl Search<'_> {
         let is_left = |action: &Action| matches!(action, Action::Keep(_) | Action::Skip(_));
         let planned = plan.steps.iter().filter(|step| !is_left(&step.action));
         let planned = BTreeSet::from_iter(planned.map(|step| &step.place));
-        losses.retain(|trace| !planned.contains(&trace.place));
+        losses.retain(|trace| !planned.contains(&trace.place) && !plan.excludes(&trace.place));
         Ok(choice.loss(losses, client).await)
     }
 
@@ -114,7 +122,7 @@ impl Search<'_> {
         let plan = Plan::make(&state, &roots, client, options).await?;
         let roots = BTreeSet::from_iter(&roots);
         let missing =
-            plan.steps.iter().find(|step| step.is_missing() && roots.contains(&step.place));
+            plan.peek().steps.iter().find(|step| step.is_missing() && roots.contains(&step.place));
         let Some(missing) = missing.map(|step| title(&step.place)) else { return Ok(()) };
         let [own, before] = [self.past.mark_after(&newest), series.deletions[0].began]
             .map(|write| self.past.options_before(write).join(" "));

@@ -5,15 +5,17 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use holdfast_kube::State;
 use holdfast_kube::client::Client;
+use holdfast_kube::deletions::choice::Twice;
 use holdfast_kube::deletions::{
     Distance, GoneIn, Mark, Moments, Pause, Period, Timeline, Trace, choice, group, is_container,
     is_inside, recorded_release,
 };
 use holdfast_kube::layout::Place;
-use holdfast_kube::print::title;
+use holdfast_kube::print::{title, type_name};
 use holdfast_kube::undelete::{Action, Loss, Options, Plan, Request, Step, first_loss};
+use holdfast_policies::outcome::{Caveat, Kind};
 
-use super::deleted::naming;
+use super::deleted::{naming, undelete_command};
 use super::revisions;
 use super::search::{Search, SearchError, When, owned};
 use crate::read::past::{Past, Window, in_brackets};
@@ -58,6 +60,8 @@ pub struct Choice {
     unnamed: Vec<Trace>,
     /// Those of them that went in the chosen period, and match the command.
     pub(super) left_out: Vec<Trace>,
+    /// What was deleted with different contents in the chosen period.
+    pub(super) twice: Vec<Twice>,
     /// The last deletions of named objects that it does not undo, and that others have replaced.
     pub(super) replaced: Vec<Trace>,
     /// Its roots were created again after its deletions, and have lost nothing since.
@@ -178,6 +182,29 @@ impl Choice {
         traces.map(words).collect()
     }
 
+    /// Says of which objects a plan writes the first of several contents. The `flags` name the backup
+    /// and the cluster.
+    pub fn deleted_twice(&self, plan: &Plan<'_>, flags: &[String]) -> Vec<String> {
+        let written = plan.steps.iter().filter(|step| step.action.writes());
+        let written = BTreeSet::from_iter(written.map(|step| &step.place));
+        let describe = |Twice { place, deletions }: &Twice| {
+            let [first, later] = deletions.map(|revision| {
+                undelete_command(
+                    &[&["--deletion".to_owned(), revision.to_string()], flags].concat(),
+                )
+            });
+            let name = [&*type_name(&place.folder), &place.namespace, &place.name].join("/");
+            format!(
+                "{} was deleted twice in that time, with different contents. `{later}` returns the \
+                 later one, and `{first}` the first. Add --exclude {} for the other objects",
+                title(place),
+                name.replace("//", "/")
+            )
+        };
+        let twice = self.twice.iter().filter(|one| written.contains(&one.place));
+        twice.take(MAX_NAMED).map(describe).collect()
+    }
+
     /// The warning of the first of these deletions that is not undone.
     pub async fn loss(&self, traces: Vec<Trace>, client: &Client) -> Option<String> {
         let (trace, fate) = match first_loss(client, &self.state, traces).await? {
@@ -246,7 +273,7 @@ impl Search<'_> {
         }
         self.warn_of_other_lives(&deletions, &timeline);
         self.warn_of(&deletions, &states, earliest);
-        self.warn_if(moments.is_guessed, GUESSED);
+        self.warn_if(moments.is_guessed, Kind::SnapshotsOnly, GUESSED);
         // A snapshot does not tell when its earlier revisions were written.
         let limit = if named.trim_to.is_some() { "before " } else { "" };
         let advice = match deletions.len() {
@@ -269,6 +296,7 @@ impl Search<'_> {
             nearby: owned(choice::nearby(&all, earliest, latest)),
             unnamed: owned(choice::nearby_by_name(&all, earliest, latest)),
             left_out: Vec::new(),
+            twice: Vec::new(),
             replaced: Vec::new(),
             was_created_again: false,
             restored: timeline.restored().collect(),
@@ -321,33 +349,49 @@ impl Search<'_> {
             Some(format!("{} {text}; `holdfast kube deleted` lists both", title(&trace.place)))
         });
         let others = Vec::from_iter(BTreeSet::from_iter(others));
-        others.iter().take(MAX_NAMED).for_each(|text| self.warn_if(true, text));
-        self.warn_if(others.len() > MAX_NAMED, "more objects were deleted twice");
+        others.iter().take(MAX_NAMED).for_each(|text| self.outcome.add(Kind::OtherDeletions, text));
+        self.warn_if(
+            others.len() > MAX_NAMED,
+            Kind::OtherDeletions,
+            "more objects were deleted twice",
+        );
     }
 
     /// Warns of what the backup may not know about these deletions and states.
     fn warn_of(&self, deletions: &[Trace], states: &[(Selected, Mark)], earliest: Mark) {
         let (past, breaks) = (&self.past, &self.past.breaks);
         for (state, next) in states {
-            // legacy: the caveats of `state` were warnings here.
-            self.warn_if(state.is_from_earlier_history(past.chain), REPLACED);
-            self.warn_if(past.mark_after(state) < *next, MAY_LACK);
+            self.warn_if(state.is_from_earlier_history(past.chain), Kind::OtherTimeline, REPLACED);
+            self.warn_if(past.mark_after(state) < *next, Kind::ChangesHidden, MAY_LACK);
             self.is_blind.set(self.is_blind.get() || state.is_ambiguous);
         }
         if let Some(trace) = deletions.iter().find(|trace| trace.is_unreadable()) {
             let doubt = "cannot be read as it was before, so its deletion may have begun earlier";
-            self.warn_if(true, &format!("{} {doubt}", title(&trace.place)));
+            self.outcome.add(Kind::DetailUnreadable, format!("{} {doubt}", title(&trace.place)));
         }
-        self.warn_if(deletions.iter().any(|trace| trace.unseen == Some(GoneIn::Gap)), MAY_LACK);
+        for trace in deletions.iter().filter(|trace| trace.unseen == Some(GoneIn::Gap)) {
+            let is_lost = breaks.all.iter().any(|one| one.from == trace.began && past.is_hole(one));
+            let kind = if is_lost { Kind::ChangesHidden } else { Kind::SnapshotsOnly };
+            self.weigh(Caveat::new(kind, MAY_LACK), Some(trace.began));
+        }
         let is_near = |state: Mark| Pause::NEARBY.distance(state, earliest) != Distance::Far;
         for one in &breaks.all {
-            self.warn_if(one.from < earliest && is_near(one.resumes), GAP_BEFORE);
+            self.warn_if(
+                one.from < earliest && is_near(one.resumes),
+                Kind::OtherDeletions,
+                GAP_BEFORE,
+            );
             self.warn_if(
                 deletions.is_empty() && one.lacks_writes && one.from == earliest,
+                Kind::OtherDeletions,
                 GAP_AFTER,
             );
         }
-        self.warn_if(breaks.first.revision > 1 && is_near(breaks.first), START_BEFORE);
+        self.warn_if(
+            breaks.first.revision > 1 && is_near(breaks.first),
+            Kind::SnapshotsOnly,
+            START_BEFORE,
+        );
     }
 }
 

@@ -6,6 +6,7 @@ use holdfast_kube::deletions::{Deletion, Fate, GoneIn, Pause, Timeline, Trace, c
 use holdfast_kube::layout::{CLAIMS, NAMESPACES, Place, VOLUMES};
 use holdfast_kube::print::{release_title, title, type_name};
 use holdfast_kube::state::Reader;
+use holdfast_policies::outcome::{Caveat, Kind, Noted};
 use holdfast_vault::log::Writes;
 
 use super::choice::{GUESSED, period_options};
@@ -40,8 +41,6 @@ pub struct Listing<'a> {
     pub routine: usize,
     /// The entries that lie close together.
     pub runs: Vec<Vec<&'a Deletion<'a>>>,
-    /// What the list may lack.
-    pub warnings: Vec<String>,
 }
 
 /// Why no undelete is offered.
@@ -125,17 +124,19 @@ impl<'a> Listing<'a> {
         timeline: &Timeline,
         deletions: &'a [Deletion<'a>],
         Filter { since_ms, namespace, all }: Filter<'_>,
-    ) -> Listing<'a> {
-        let mut warnings = past.gaps(Window::since(since_ms).period);
-        warnings.extend(past.damage());
-        warnings.extend(unreadable_volumes(timeline));
+    ) -> Noted<Listing<'a>> {
+        let mut caveats = past.gaps(Window::since(since_ms).period);
+        caveats.extend(past.caveats());
+        caveats
+            .extend(unreadable_volumes(timeline).map(|it| Caveat::new(Kind::ValueUnreadable, it)));
         let unreadable = timeline.traces().filter(|trace| trace.is_unreadable()).count();
-        warnings.extend((unreadable > 0).then(|| {
-            format!(
+        caveats.extend((unreadable > 0).then(|| {
+            let text = format!(
                 "{} cannot be read, so owners and Helm releases may be unknown; `holdfast kube \
                  log` says why",
                 text::count(unreadable, "deleted object")
-            )
+            );
+            Caveat::new(Kind::DetailUnreadable, text)
         }));
         let is_recent = |deletion: &&Deletion<'_>| {
             deletion.traces().any(|trace| trace.ended.served.until_ms >= since_ms)
@@ -153,13 +154,17 @@ impl<'a> Listing<'a> {
         let listed = timeline.volumes_at_risk(shown.iter().flat_map(|deletion| deletion.traces()));
         let mut others = timeline.released_volumes(namespace);
         others.retain(|volume| !listed.contains(volume));
-        warnings.extend(others.chunks(VOLUMES_PER_COMMAND).map(released_earlier));
+        let released = others.chunks(VOLUMES_PER_COMMAND).map(released_earlier);
+        caveats.extend(released.map(|text| Caveat::new(Kind::DiskReleased, text)));
         // The period of a run must not reach back to deletions that are not listed.
         let recent = Vec::from_iter(shown.iter().copied().filter(is_recent));
         let is_guessed =
             |deletion: &&Deletion<'_>| Pause::SERIES.is_guessed(deletion.root_traces());
-        warnings.extend(shown.iter().any(is_guessed).then(|| GUESSED.to_owned()));
-        Listing { shown, routine: routine.len(), runs: choice::runs(&recent), warnings }
+        caveats.extend(
+            shown.iter().any(is_guessed).then(|| Caveat::new(Kind::SnapshotsOnly, GUESSED)),
+        );
+        Noted::new(Listing { shown, routine: routine.len(), runs: choice::runs(&recent) })
+            .with(caveats)
     }
 }
 

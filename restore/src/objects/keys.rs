@@ -97,7 +97,8 @@ impl Searches {
             if !keys.iter().any(opens) {
                 match find_keys(chain, &mut vec![()], |it, ()| opens(it)).await {
                     Ok(found) => keys.extend(found),
-                    Err(error) => tracing::warn!(%error, "cannot read the nodes' earlier files"),
+                    // The value then stays unreadable, which its reader reports.
+                    Err(error) => tracing::info!(%error, "cannot read the nodes' earlier files"),
                 }
             }
             keys

@@ -1,6 +1,6 @@
 //! Finds the deletions, or the state, that the arguments of `holdfast kube undelete` mean.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use holdfast_kube::State;
@@ -14,6 +14,7 @@ use holdfast_kube::print::title;
 use holdfast_kube::resources::Resources;
 use holdfast_kube::selection::{Selection, SelectionError, Target};
 use holdfast_kube::state::{Entry, Reader};
+use holdfast_policies::outcome::{Caveat, Kind, Outcome};
 use holdfast_vault::chain::Chain;
 
 use super::choice::{Choice, GUESSED};
@@ -79,7 +80,9 @@ pub struct Search<'a> {
     /// What reads its values.
     pub reader: &'a Reader,
     /// What the operator must be told, with a plan or with an error.
-    pub warnings: RefCell<Vec<String>>,
+    pub outcome: &'a Outcome,
+    /// Whether the backup has all that the cluster had when the command began.
+    pub is_current: bool,
     /// Whether the backup may lack the deletion that is meant. An empty plan then proves nothing.
     pub is_blind: Cell<bool>,
 }
@@ -126,16 +129,41 @@ impl Search<'_> {
         }
     }
 
-    /// Keeps a warning, once, if it applies.
-    pub fn warn_if(&self, applies: bool, text: &str) {
-        let is_new = applies && !self.warnings.borrow().iter().any(|known| known == text);
-        self.warnings.borrow_mut().extend(is_new.then(|| text.to_owned()));
+    /// Adds a caveat if it applies.
+    pub fn warn_if(&self, applies: bool, kind: Kind, text: &str) {
+        self.outcome.extend(applies.then(|| Caveat::new(kind, text)));
     }
 
-    /// Keeps reasons why the backup may lack the deletion that is meant.
-    pub fn doubt(&self, reasons: &[String]) {
-        reasons.iter().for_each(|text| self.warn_if(true, text));
-        self.is_blind.set(self.is_blind.get() || !reasons.is_empty());
+    /// Adds reasons why the backup may lack the deletion that is meant.
+    pub(super) fn doubt(&self, reasons: impl IntoIterator<Item = Caveat>, first: Option<Mark>) {
+        for reason in reasons {
+            self.is_blind.set(true);
+            self.weigh(reason, first);
+        }
+    }
+
+    /// Adds a caveat of the search, with its way on. `first` is the first deletion that was chosen.
+    pub(super) fn weigh(&self, caveat: Caveat, first: Option<Mark>) {
+        let (kind, text) = (caveat.kind(), caveat.text());
+        match (&self.when, first) {
+            // The search has only looked for what else went around the chosen state.
+            (When::Moment(_), _) => self.outcome.add(Kind::OtherDeletions, text),
+            (_, Some(first)) if caveat.stops() => {
+                let options = self.past.options_before(first).join(" ");
+                let way = format!("To take what the backup has, name the objects with {options}");
+                self.outcome.add(kind, format!("{text}. {way}"));
+            }
+            _ => self.outcome.extend([caveat]),
+        }
+    }
+
+    /// Adds what damage may have hidden from all searches. Call it after the last one.
+    pub fn report_damage(&self, choice: Option<&Choice>) {
+        let first = choice.map(|own| own.deletions.first().map_or(self.past.end(), |it| it.began));
+        self.doubt(self.past.caveats(), first);
+        if let (When::Between(_), Some(text)) = (&self.when, self.past.cut_short()) {
+            self.outcome.add(Kind::NotAllBack, format!("{text}; give a shorter period"));
+        }
     }
 
     /// The deletion that `holdfast kube deleted` lists with this revision.
@@ -161,8 +189,8 @@ impl Search<'_> {
             format!("a deletion before the last restore also {began}; choose it with --since");
         let is_twin =
             |began: Mark| history.is_none() && began.revision == revision && began != first;
-        self.warn_if(all.traces().any(|trace| is_twin(trace.began)), &twin);
-        self.warn_if(Pause::SERIES.is_guessed(&roots), GUESSED);
+        self.warn_if(all.traces().any(|trace| is_twin(trace.began)), Kind::OtherTimeline, &twin);
+        self.warn_if(Pause::SERIES.is_guessed(&roots), Kind::SnapshotsOnly, GUESSED);
         self.before(roots, None, Some(all)).await
     }
 
@@ -177,15 +205,19 @@ impl Search<'_> {
         let left_out = owned(choice::left_out(&deletions, period, is_meant));
         let (roots, unknown): (Vec<_>, Vec<_>) =
             roots.into_iter().partition(|root| root.has_whole_version());
-        let unknown =
-            unknown.iter().map(|root| SearchError::Unknown(title(&root.place)).to_string());
-        self.doubt(&Vec::from_iter(unknown.take(5).chain(past.gaps(period))));
+        for root in unknown.iter().take(5) {
+            self.outcome.add(Kind::NotAllBack, SearchError::Unknown(title(&root.place)));
+        }
+        self.doubt(past.gaps(period), roots.first().map(|root| root.began));
         let end = past.end().served.until_ms;
-        let later =
-            format!("the backup reaches only {}, and lacks later deletions", text::time(end));
-        self.warn_if(period.until_ms > end + 1000, &later);
+        let later = format!(
+            "the backup lacks deletions after {}. Run `holdfast backup`, and give its time as --until",
+            text::time(end)
+        );
+        self.warn_if(!self.is_current && period.until_ms > end + 1000, Kind::NotAllBack, &later);
         let is_inexact = roots.iter().any(|root| !period.contains(root.began.served));
-        self.warn_if(is_inexact, "some deletions in this plan may have begun outside of that time");
+        let inexact = "some deletions in this plan may have begun outside of that time";
+        self.warn_if(is_inexact, Kind::SnapshotsOnly, inexact);
         let absent = named.iter().find(|place| roots.iter().all(|root| root.place != **place));
         if let Some(first) = left_out.first().filter(|_| roots.is_empty() && absent.is_none()) {
             return refuse(format!(
@@ -198,8 +230,9 @@ impl Search<'_> {
             let what = absent.map_or("a matching object".to_owned(), title);
             return refuse(format!("the backup has no deletion of {what} in that time; {LISTED}"));
         }
+        let twice = choice::twice(&deletions, period);
         let mut choice = self.before(owned(roots), None, Some(all)).await?;
-        choice.left_out = left_out;
+        (choice.left_out, choice.twice) = (left_out, twice);
         Ok(choice)
     }
 
@@ -229,7 +262,9 @@ impl Search<'_> {
         let gone = Vec::from_iter(last.iter().filter(|trace| !trace.is_back()).cloned());
         let mut series = Pause::SERIES.split(&gone, |trace| (trace.began, trace.began));
         let Some(gone) = series.pop() else {
-            self.doubt(&past.gaps_after(last.first()));
+            // A gap hides nothing of an object that the newest state has.
+            let gaps = past.gaps_after(last.first()).into_iter();
+            self.doubt(gaps.map(|gap| Caveat::new(Kind::OtherDeletions, gap.text())), None);
             return self.newest(last).await;
         };
         if let Some(earlier) = series.last() {
@@ -237,10 +272,11 @@ impl Search<'_> {
             return refuse(format!("{names} {APART}"));
         }
         self.warn_of_other_lives(gone, &all);
-        past.gaps_after(gone.first()).iter().for_each(|text| self.warn_if(true, text));
+        for gap in past.gaps_after(gone.first()) {
+            self.weigh(gap, Some(gone[0].began));
+        }
         let present = Vec::from_iter(places.iter().filter(|place| !has(gone, place)).cloned());
-        let base =
-            if present.is_empty() { None } else { Some(past.points.newest().await?.legacy()) };
+        let base = if present.is_empty() { None } else { Some(past.newest().await?) };
         let mut choice = self.before(gone.to_vec(), base, None).await?;
         choice.roots.extend(present);
         choice.replaced = replaced(&last);
@@ -263,8 +299,9 @@ impl Search<'_> {
         };
         let roots = series(&past.search(&wanted, past.newest_window(), is_enough).await?);
         check_finished(&roots)?;
-        self.doubt(&[past.gaps_after(roots.first()), past.damage()].concat());
-        self.warn_if(Pause::SERIES.is_guessed(&roots), GUESSED);
+        self.doubt(past.gaps_after(roots.first()), roots.first().map(|root| root.began));
+        self.is_blind.set(self.is_blind.get() || !past.damage().is_empty());
+        self.warn_if(Pause::SERIES.is_guessed(&roots), Kind::SnapshotsOnly, GUESSED);
         let Some(gone) = roots.iter().find(|root| !root.is_back()) else {
             return self.newest(roots).await;
         };
@@ -283,7 +320,7 @@ impl Search<'_> {
 
     /// All that matches in the newest state, after these deletions were undone.
     async fn newest(&self, undone: Vec<Trace>) -> Result<Choice, SearchError> {
-        let newest = point::select(self.past.chain, None).await?.legacy();
+        let newest = self.past.newest().await?;
         let mut choice = self.matching(&newest, NEWEST).await?;
         (choice.replaced, choice.undone) = (replaced(&undone), undone);
         Ok(choice)
@@ -354,8 +391,9 @@ pub async fn targets(
     if selection.is_built_in() || !selection.has_types() {
         return Ok(selection.targets(Resources::built_in())?);
     }
-    let selected = point::select(chain, None).await?.legacy();
-    let draft = Draft::read(chain, &selected, reader, Box::new(|it| it[0] == DEFINITIONS));
-    let state = draft.await?.finish(chain, &selected, reader)?;
+    // An older state gives the same types, or the name is refused as unknown.
+    let selected = point::select(chain, None).await?;
+    let draft = Draft::read(chain, selected.peek(), reader, Box::new(|it| it[0] == DEFINITIONS));
+    let state = draft.await?.finish(chain, selected.peek(), reader)?;
     Ok(selection.targets(&state.resources)?)
 }

@@ -17,7 +17,8 @@ mod table;
 
 pub use get::get;
 pub use hint::{is_kubernetes, value_hint};
-pub use history::{KeyChange, KeyHistory, Keys, Unknown};
+pub use history::{KeyChange, KeyHistory, Keys};
+pub(crate) use history::{changes_hidden, is_in_window};
 pub use holdfast_kube::Lifecycle;
 pub use index::{KeyIndex, Stamp, merge};
 pub use list::{Listing, Values, list};

@@ -8,13 +8,14 @@ mod breaks;
 mod follow;
 mod versions;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, HashSet};
 
 use holdfast_kube::Lifecycle;
 use holdfast_kube::deletions::{Breaks, Mark, Pause, Period, Timeline, Trace};
 use holdfast_kube::layout::{CLAIMS, VOLUMES};
 use holdfast_kube::state::Reader;
+use holdfast_policies::outcome::{Caveat, Kind, Noted};
 use holdfast_vault::chain::Chain;
 use holdfast_vault::log::Writes;
 use holdfast_vault::restorable::RecoveryPoint;
@@ -22,7 +23,7 @@ use holdfast_vault::restorable::RecoveryPoint;
 use versions::Values;
 pub use versions::Wanted;
 
-use crate::read::browse::{BrowseError, KeyChange, KeyHistory, KeyIndex, Keys};
+use crate::read::browse::{BrowseError, KeyChange, KeyHistory, KeyIndex, Keys, changes_hidden};
 use crate::read::point::{PointError, Points};
 use crate::read::select::Selected;
 use crate::support::text;
@@ -59,6 +60,10 @@ pub struct Past<'a> {
     lineages: Vec<&'a [u8]>,
     /// The parts of the vault that any search so far could not read.
     damage: RefCell<BTreeSet<String>>,
+    /// What stands against the states that it has read.
+    of_states: RefCell<Vec<Caveat>>,
+    /// Set if a search has looked only into so many gaps.
+    gap_limit: Cell<Option<usize>>,
 }
 
 impl Window {
@@ -89,6 +94,8 @@ impl<'a> Past<'a> {
             needs_terminating: true,
             lineages,
             damage: RefCell::default(),
+            of_states: RefCell::default(),
+            gap_limit: Cell::default(),
         }
     }
 
@@ -100,8 +107,38 @@ impl<'a> Past<'a> {
 
     /// A warning for each part that could not be read.
     pub fn damage(&self) -> Vec<String> {
-        let parts = self.damage.borrow();
-        parts.iter().map(|part| format!("changes may be missing: {part}")).collect()
+        let parts = self.damage.borrow().clone().into_iter().chain(self.cut_short());
+        parts.map(|part| changes_hidden(&part).text().to_owned()).collect()
+    }
+
+    /// Says if a search has left old gaps out.
+    pub(crate) fn cut_short(&self) -> Option<String> {
+        let limit = self.gap_limit.get()?;
+        Some(format!("only the last {limit} gaps in the log were looked into"))
+    }
+
+    /// What the searches so far may have missed, apart from [`Past::gaps`].
+    pub fn caveats(&self) -> Vec<Caveat> {
+        let (parts, states) = (self.damage.borrow(), self.of_states.borrow());
+        let states = states.iter().filter(|caveat| !parts.contains(caveat.text())).cloned();
+        let cut = self.cut_short().map(|text| Caveat::new(Kind::SnapshotsOnly, text));
+        parts.iter().map(|part| changes_hidden(part)).chain(states).chain(cut).collect()
+    }
+
+    /// Keeps the doubts of a state for [`Past::caveats`]. Its notes are about choosing it.
+    fn keep(&self, state: &Noted<Selected>) -> Selected {
+        let mut kept = self.of_states.borrow_mut();
+        for caveat in state.caveats() {
+            if !caveat.is_note() && !kept.contains(caveat) {
+                kept.push(caveat.clone());
+            }
+        }
+        state.peek().clone()
+    }
+
+    /// The newest state.
+    pub(crate) async fn newest(&self) -> Result<Selected, PointError> {
+        Ok(self.keep(&self.points.newest().await?))
     }
 
     fn note_damage(&self, obstacles: &[String]) {
@@ -173,7 +210,7 @@ impl<'a> Past<'a> {
     /// The state before a write or, if the log is damaged, the last one before the damage.
     pub(crate) async fn state_before(&self, write: Mark) -> Result<Selected, PointError> {
         let (revision, lineage) = (write.revision - 1, Some(self.lineage(write)));
-        match self.points.at_revision(revision, lineage).await {
+        let state = match self.points.at_revision(revision, lineage).await {
             Err(PointError::Unreached { reached, obstacle: Some(obstacle), .. })
                 if reached < revision =>
             {
@@ -181,8 +218,8 @@ impl<'a> Past<'a> {
                 self.points.at_revision(reached, lineage).await
             }
             found => found,
-        }
-        .map(|it| it.legacy())
+        };
+        Ok(self.keep(&state?))
     }
 
     /// The writes of some keys from a time on, newest first.
@@ -254,9 +291,7 @@ impl<'a> Past<'a> {
         }
 
         let deleted = HashSet::from_iter(traces.iter().map(|trace| trace.key.clone()));
-        let newest = async {
-            self.versions(&self.points.newest().await?.legacy(), wanted, Some(deleted)).await
-        };
+        let newest = async { self.versions(&self.newest().await?, wanted, Some(deleted)).await };
         let (newest, followed) = futures::join!(newest, self.follow_writes(&mut traces, since_ms));
         let (history, newest) = (self.end().history, self.or_damage(newest));
         followed?;

@@ -104,7 +104,8 @@ async fn newest(chain: &Chain, selector: Option<Selector>) -> Result<Noted<Selec
     }
 }
 
-async fn lost_head(chain: &Chain) -> Option<Caveat> {
+/// The caveat if the newest commit is lost.
+pub async fn lost_head(chain: &Chain) -> Option<Caveat> {
     let Gap { name, detail } = chain.lost_head().await?;
     Some(Caveat::new(Kind::HeadLost, format!("{name}: {detail}")))
 }

@@ -32,9 +32,6 @@ pub struct Cover {
     pub deleted_since: Option<Vec<u8>>,
 }
 
-/// A plan that destroys no value which the vault lacks.
-pub struct Covered<'a>(pub(super) &'a Plan);
-
 impl Cover {
     /// Compares the vault as it is.
     ///
@@ -43,14 +40,15 @@ impl Cover {
     #[holdfast_vault::boxed(?Send)]
     pub async fn find(chain: &Chain, plan: &Plan) -> Result<Cover, RevertError> {
         let points = Points::find(chain).await?;
-        let mut selected = points.newest().await?.legacy();
+        // Damage makes this state older, and so can only add to what it lacks.
+        let mut selected = points.newest().await?.peek().clone();
         let entry = |number| chain.catalogue().get(number).cloned().unwrap_or_default();
         let newest = entry(selected.number);
         // The log may have gone on since the plan.
         if selected.revision(newest.revision) > plan.etcd_revision
             && let Ok(then) = points.at_revision(plan.etcd_revision, Some(&newest.lineage_id)).await
         {
-            selected = then.legacy();
+            selected = then.peek().clone();
         }
         let revision = selected.revision(entry(selected.number).revision);
         let held = KeyTable::read(chain, &selected, &plan.range).await?;
@@ -79,11 +77,6 @@ impl Cover {
             }
             self.lacking += 1;
         }
-    }
-
-    /// The plan, if it may be carried out.
-    pub fn admit<'a>(&self, plan: &'a Plan) -> Option<Covered<'a>> {
-        (self.lacking == 0).then_some(Covered(plan))
     }
 }
 

@@ -74,6 +74,15 @@ impl Step {
         self.wanted.as_ref().or(self.live.as_ref()).map_or(&[], |entry| &entry.key)
     }
 
+    /// A key that was only changed is not missing, and one with a lease belongs to its client.
+    fn keeps_replacement(&self) -> bool {
+        let (Action::Exists, Some(wanted), Some(live)) = (self.action, &self.wanted, &self.live)
+        else {
+            return false;
+        };
+        wanted.lease == 0 && wanted.create_revision != live.create_revision
+    }
+
     /// The key and the value in its transaction: the key is compared, and written.
     pub(super) fn bytes(&self) -> usize {
         2 * self.key().len() + self.wanted.as_ref().map_or(0, |entry| entry.value.len())
@@ -90,6 +99,8 @@ pub struct Plan {
     pub write_bytes: u64,
     /// The keys that get a lease which they do not have now.
     pub newly_leased: u64,
+    /// The permanent keys that were deleted, and stay with the value that they have got since.
+    pub replaced: u64,
     counts: BTreeMap<Action, u64>,
     extent: Extent,
     pub(super) wanted: Arc<KeyTable>,
@@ -172,9 +183,11 @@ impl Plan {
         }
         let leases = live::living_leases(client, asked).await?;
         let (mut counts, mut write_bytes, mut newly_leased) = (BTreeMap::new(), 0, 0);
+        let mut replaced = 0;
         for step in steps([&wanted, &live], &leases, extent) {
             let step = step?;
             *counts.entry(step.action).or_default() += 1;
+            replaced += u64::from(step.keeps_replacement());
             if step.action.writes() {
                 let lease = |side: &Option<KeyEntry>| side.as_ref().map_or(0, |entry| entry.lease);
                 write_bytes += step.bytes() as u64;
@@ -186,6 +199,7 @@ impl Plan {
             etcd_revision,
             write_bytes,
             newly_leased,
+            replaced,
             counts,
             extent,
             wanted,
@@ -231,7 +245,7 @@ impl Plan {
     /// Whether etcd has the wanted state. Keys that are left as they are on purpose are no part
     /// of it, unless there are no others.
     pub fn is_reached(&self) -> bool {
-        self.writes() + self.count(Action::Blocked) == 0
+        self.writes() + self.count(Action::Blocked) + self.replaced == 0
             && (self.skipped() + self.count(Action::Exists) == 0
                 || self.count(Action::Unchanged) > 0)
     }

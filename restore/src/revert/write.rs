@@ -12,8 +12,9 @@ use holdfast_api::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use holdfast_api::etcdserverpb::request_op::Request;
 use holdfast_api::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, TxnRequest};
 use holdfast_api::txn;
+use holdfast_policies::outcome::Permit;
 
-use super::{Covered, RevertError, Step, is_refusal};
+use super::{Plan, RevertError, Step, is_refusal};
 
 /// etcd's default for `--max-txn-ops`.
 const MAX_OPERATIONS: usize = 128;
@@ -58,7 +59,7 @@ struct Writer<'a> {
 /// # Errors
 /// See [`RevertError`].
 pub async fn write(
-    plan: Covered<'_>,
+    (plan, _): (&Plan, &Permit),
     client: &Client,
     written: &mut Written,
     sent_bytes: &AtomicU64,
@@ -66,7 +67,7 @@ pub async fn write(
     let (max_operations, max_bytes) = (MAX_OPERATIONS, MAX_BYTES);
     let mut writer = Writer { client, written, sent_bytes, max_operations, max_bytes };
     let (mut batch, mut bytes) = (Vec::new(), 0);
-    for step in plan.0.steps() {
+    for step in plan.steps() {
         let step = step?;
         if !step.action.writes() {
             continue;

@@ -1,6 +1,7 @@
 //! The options that name the running cluster, for the commands that write to it.
 
-use super::super::given_flags;
+use super::super::{given_flags, now_ms};
+use super::Source;
 use anyhow::bail;
 use clap::Args;
 use holdfast_kube::State;
@@ -8,9 +9,18 @@ use holdfast_kube::client::{Client, Kubeconfig};
 use holdfast_kube::layout::Place;
 use holdfast_kube::print::plain;
 use holdfast_kube::undelete::{self, Identity};
+use holdfast_policies::outcome::Failure;
+use holdfast_restore::revert::newest_point;
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 const CLUSTER: &str = "The cluster";
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Several times the default `recoveryPoint`.
+const MIN_LOG_WAIT: Duration = Duration::from_secs(20);
+/// `status` calls a log of this age a problem, so no agent is about to continue it.
+const ABANDONED_MS: i64 = 3 * 60_000;
 
 #[derive(Args)]
 pub(super) struct ClusterArguments {
@@ -46,6 +56,43 @@ impl ClusterArguments {
         flags
     }
 
+    /// Waits for a revision log that is being written. Returns whether the backup has all that the
+    /// cluster had at the call. A user who may not list namespaces goes by the time.
+    pub(super) async fn wait_for_log(
+        &self,
+        source: &mut Source,
+        client: &Client,
+        wait: Duration,
+    ) -> anyhow::Result<bool> {
+        let (began, start_ms) = (Instant::now(), now_ms());
+        let revision = match client.get("/api/v1/namespaces?limit=1").await {
+            Ok(list) => {
+                list.and_then(|it| it["metadata"]["resourceVersion"].as_str()?.parse::<i64>().ok())
+            }
+            Err(error) if error.code == 403 => None,
+            // The next request reports that.
+            Err(_) => return Ok(false),
+        };
+        let (goes_by_time, mut is_told) = (revision.is_none() || self.other_cluster, false);
+        loop {
+            let Some(end) = newest_point(source.vault.chain()).await? else { return Ok(false) };
+            if revision.is_some_and(|own| end.revision >= own)
+                || goes_by_time && end.time_ms >= start_ms
+            {
+                return Ok(true);
+            }
+            let is_written = source.has_log() && now_ms() - end.time_ms < ABANDONED_MS;
+            if !is_written || began.elapsed() >= wait.max(MIN_LOG_WAIT) {
+                return Ok(false);
+            }
+            if !std::mem::replace(&mut is_told, true) {
+                errln!("Waiting until the revision log has the cluster's last changes.");
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+            source.vault.refresh().await?;
+        }
+    }
+
     /// Describes the cluster, or refuses it if it may not be that of the backup.
     pub(super) async fn destination(
         &self,
@@ -64,9 +111,8 @@ impl ClusterArguments {
             }
         };
         if let Some(doubt) = doubt.filter(|_| !self.other_cluster) {
-            bail!(
-                "{server} (context {context}) {doubt}. Choose another with --context, or give --other-cluster"
-            );
+            bail!(Failure::Refused.because(format!(
+"{server} (context {context}) {doubt}. Choose another with --context, or give --other-cluster")));
         }
         let which = doubt.unwrap_or("is the cluster of this backup");
         Ok(format!("{server} (context {context}), which {which}"))

@@ -3,15 +3,16 @@
 use super::super::contract::Output;
 use super::super::deleted::{print_end, unseen_word, when};
 use super::{SourceArguments, parse_since};
-use crate::cli::legacy::ExitCode;
-use crate::cli::legacy::written;
+use crate::cli::document::Document;
 use crate::cli::output::data as output;
+use crate::cli::point::PointArguments;
 use clap::Args;
 use holdfast_kube::deletions::{Deletion, Mark, Timeline, Trace, group};
 use holdfast_kube::print::{plain, title, type_name};
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::objects::deleted::{self, Filter, Listing, is_terminating, summary};
 use holdfast_restore::past::Past;
-use holdfast_restore::point::Points;
+use holdfast_restore::point::{Points, lost_head};
 use holdfast_restore::text;
 use serde_json::{Value, json};
 use std::io::Write;
@@ -39,8 +40,12 @@ pub(crate) struct DeletedArguments {
     source: SourceArguments,
 }
 
-pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode> {
-    let source = arguments.source.open().await?;
+pub(super) async fn run(
+    arguments: &DeletedArguments,
+    outcome: &Outcome,
+) -> anyhow::Result<Document> {
+    let source = arguments.source.open(&PointArguments::default(), outcome).await?;
+    outcome.extend(lost_head(source.vault.chain()).await);
     let (chain, progress) = (source.vault.chain(), source.progress());
     let points = Points::find(chain).await?;
     let past = Past::new(chain, &points, Some(&source.reader));
@@ -49,18 +54,18 @@ pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode
     drop(progress);
     let filter = Filter { since_ms, namespace: arguments.namespace.as_deref(), all: arguments.all };
     let deletions = group(timeline.traces());
-    let Listing { shown, routine, runs, warnings } =
-        Listing::new(&past, &timeline, &deletions, filter);
-    written(List { arguments, past: &past, timeline: &timeline, runs }.print(&shown))?;
+    let Listing { shown, routine, runs } =
+        outcome.take(Listing::new(&past, &timeline, &deletions, filter));
+    let entries = List { arguments, past: &past, timeline: &timeline, runs }.print(&shown)?;
     if shown.is_empty() {
-        source.check_is_kubernetes(&points.newest().await?.legacy()).await?;
+        source.check_is_kubernetes(points.newest().await?.peek()).await?;
         errln!("No deletions found.");
     }
     if routine > 0 {
         errln!("Not shown: {} by controllers; --all lists them.", text::count(routine, "deletion"));
     }
-    print_end(&past, warnings);
-    Ok(ExitCode::SUCCESS)
+    print_end(&past);
+    Ok(Document::plain(entries))
 }
 
 /// What a list of deletions is printed from.
@@ -73,7 +78,8 @@ struct List<'a> {
 }
 
 impl List<'_> {
-    fn print(&self, deletions: &[&Deletion<'_>]) -> std::io::Result<()> {
+    /// Prints the table, or gives the entries for JSON.
+    fn print(&self, deletions: &[&Deletion<'_>]) -> std::io::Result<Value> {
         let (mut out, mut entries) = (output(), Vec::new());
         let mut runs = self
             .runs
@@ -116,10 +122,7 @@ impl List<'_> {
                 )?;
             }
         }
-        if self.arguments.output == Output::Json {
-            crate::cli::legacy::set(entries.into());
-        }
-        out.flush()
+        out.flush().map(|()| entries.into())
     }
 
     fn command(&self, deletion: &Deletion<'_>) -> String {

@@ -2,19 +2,24 @@
 
 use super::super::point::PointArguments;
 use super::{Problems, ScopeArguments, SourceArguments, check_types};
-use crate::cli::legacy::ExitCode;
-use crate::cli::legacy::written;
+use crate::cli::contract::Output;
+use crate::cli::document::Document;
 use crate::cli::output::data as output;
 use anyhow::ensure;
 use clap::Args;
 use holdfast_kube::deletions::is_short_lived;
 use holdfast_kube::layout::Place;
-use holdfast_kube::print::{diff, title};
+use holdfast_kube::print::{diff, title, type_name};
 use holdfast_kube::selection::{Selection, Target};
 use holdfast_kube::state::Entry;
 use holdfast_kube::{Object, State};
+use holdfast_policies::outcome::{Failure, Outcome};
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::Write;
+
+/// The JSON document is built in memory.
+const MAX_JSON_DIFF_BYTES: usize = 64 << 20;
 
 /// Arguments of `holdfast kube diff`.
 #[derive(Args)]
@@ -38,30 +43,36 @@ pub(crate) struct DiffArguments {
     /// Show the values of Secrets
     #[arg(long)]
     show_secrets: bool,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    output: Output,
     #[command(flatten)]
     source: SourceArguments,
 }
 
-pub(super) async fn run(arguments: &DiffArguments) -> anyhow::Result<ExitCode> {
+pub(super) async fn run(arguments: &DiffArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let has_names = Selection::parse(&arguments.objects, None)?.has_names();
     let selection =
         arguments.scope.selection(&arguments.objects, has_names.then_some("default"))?;
-    let source = arguments.source.open().await?;
+    let open_ended = [&arguments.first, &arguments.second].into_iter();
+    let open_ended = open_ended.min_by_key(|point| (point.answers().len(), point.has_time()));
+    let source = arguments.source.open(open_ended.unwrap_or(&arguments.second), outcome).await?;
     let chain = source.vault.chain();
     let points = [
-        crate::cli::legacy::outcome().take(arguments.first.select(chain).await?),
-        crate::cli::legacy::outcome().take(arguments.second.select(chain).await?),
+        outcome.take(arguments.first.select(chain).await?),
+        outcome.take(arguments.second.select(chain).await?),
     ];
     let states =
         [source.state(&points[0], &selection).await?, source.state(&points[1], &selection).await?];
     if let Some(at) = [&arguments.first, &arguments.second].iter().position(|it| it.is_default()) {
-        source.warn_if_old(states[at].time_ms);
+        source.warn_if_old(states[at].time_ms, outcome);
     }
     if states.iter().all(|it| it.all().next().is_none()) {
         source.check_is_kubernetes(&points[1]).await?;
     }
     let places = changed(&selection, &states)?;
-    let (mut out, mut problems, mut is_same) = (output(), Problems::default(), true);
+    let (mut out, mut problems, mut is_same) = (output(), Problems::new(outcome, true), true);
+    let (mut objects, mut bytes, [a, b]) = (Vec::new(), 0, states.each_ref().map(|it| it.revision));
     for place in places {
         let read = |it: &State| it.get(&place).map(|entry| problems.check(&place, entry.object()));
         let [before, after] = match states.each_ref().map(read) {
@@ -73,15 +84,30 @@ pub(super) async fn run(arguments: &DiffArguments) -> anyhow::Result<ExitCode> {
             continue;
         }
         is_same = false;
-        let (name, [a, b]) = (title(&place), states.each_ref().map(|it| it.revision));
-        written(match (arguments.name_only, fate(before.as_ref(), after.as_ref())) {
-            (true, (sign, _)) => writeln!(out, "{sign} {name}"),
-            (false, (_, word)) => write!(out, "--- {name} @{a}\n+++ {name} @{b} ({word})\n{text}"),
-        })?;
+        let (name, (sign, word)) = (title(&place), fate(before.as_ref(), after.as_ref()));
+        match (arguments.output, arguments.name_only) {
+            (Output::Table, true) => writeln!(out, "{sign} {name}")?,
+            (Output::Table, false) => {
+                write!(out, "--- {name} @{a}\n+++ {name} @{b} ({word})\n{text}")?
+            }
+            (Output::Json, name_only) => {
+                let text = Some(text).filter(|_| !name_only);
+                bytes += text.as_ref().map_or(0, String::len);
+                ensure!(
+                    bytes <= MAX_JSON_DIFF_BYTES,
+                    "the diffs are too large for JSON; add --name-only"
+                );
+                let change = if sign == '!' { "replaced" } else { word };
+                objects
+                    .push(json!({"type": type_name(&place.folder), "namespace": place.namespace,
+                    "name": place.name, "change": change, "diff": text}));
+            }
+        }
     }
-    written(out.flush())?;
-    problems.finish()?;
-    Ok(ExitCode::from(u8::from(!is_same)))
+    out.flush()?;
+    let found = (!is_same).then(|| Failure::Differences.because("the states differ").into());
+    let fields = json!({"first": {"revision": a}, "second": {"revision": b}, "objects": objects});
+    Ok(Document::object(fields).failed_with(problems.finish().err().or(found)))
 }
 
 /// The selected places whose stored values differ.

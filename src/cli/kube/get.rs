@@ -2,15 +2,17 @@
 
 use super::super::point::PointArguments;
 use super::{Problems, ScopeArguments, SourceArguments, check_types};
-use crate::cli::legacy::ExitCode;
-use crate::cli::legacy::written;
+use crate::cli::document::Document;
 use crate::cli::output::data as output;
 use anyhow::ensure;
 use clap::Args;
+use holdfast_kube::State;
 use holdfast_kube::print::jsonpath::Path;
 use holdfast_kube::print::{Format, Options, Printer, title};
+use holdfast_kube::selection::Target;
 use holdfast_kube::selector::Selector;
 use holdfast_kube::undelete::portable;
+use holdfast_policies::outcome::{Failure, Kind, Outcome};
 use std::collections::BTreeSet;
 
 /// Arguments of `holdfast kube get`.
@@ -48,15 +50,14 @@ pub(crate) struct GetArguments {
     source: SourceArguments,
 }
 
-pub(super) async fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
+pub(super) async fn run(arguments: &GetArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let mut selection = arguments.scope.selection(&arguments.objects, Some("default"))?;
     selection.fields = arguments.field_selector.clone().unwrap_or_default();
-    let source = arguments.source.open().await?;
-    let selected =
-        crate::cli::legacy::outcome().take(arguments.which.select(source.vault.chain()).await?);
+    let source = arguments.source.open(&arguments.which, outcome).await?;
+    let selected = outcome.take(arguments.which.select(source.vault.chain()).await?);
     let state = source.state(&selected, &selection).await?;
     if arguments.which.is_default() {
-        source.warn_if_old(state.time_ms);
+        source.warn_if_old(state.time_ms, outcome);
     }
     let targets = selection.targets(&state.resources)?;
     let options = Options {
@@ -70,9 +71,10 @@ pub(super) async fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
         sort_by: arguments.sort_by.clone(),
         now_ms: state.time_ms,
     };
+    let is_table = matches!(options.format, Format::Table | Format::Wide | Format::Name);
     let (mut out, is_single) = (output(), options.is_single);
     let (mut printer, mut problems, mut count) =
-        (Printer::new(&mut out, options), Problems::default(), 0);
+        (Printer::new(&mut out, options), Problems::new(outcome, !is_table), 0);
     let mut unset: Option<BTreeSet<&str>> = None;
     for target in &targets {
         let view = state.view(&target.resource, None);
@@ -85,30 +87,25 @@ pub(super) async fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
             if arguments.export {
                 object.json = portable(&object);
             }
-            written(printer.push(&target.resource, object))?;
+            printer.push(&target.resource, object)?;
             count += 1;
         }
     }
     for field in unset.unwrap_or_default() {
-        errln!("WARNING: none of these objects has the field {field}, so it counts as empty");
+        let text = format!("none of these objects has the field {field}, so it counts as empty");
+        outcome.add(Kind::AsRequested, text);
     }
     if count == 0 && problems.unreadable == 0 {
         source.check_is_kubernetes(&selected).await?;
     }
     if count > 0 || !is_single {
-        written(printer.finish())?;
-        crate::cli::legacy::mark_streamed();
+        printer.finish()?;
     }
     problems.finish()?;
-    let missing = targets.iter().filter_map(|it| it.place()).filter(|it| state.get(it).is_none());
-    let (missing, revision) =
-        (Vec::from_iter(missing.map(|it| title(&it))).join(", "), state.revision);
-    ensure!(
-        missing.is_empty(),
-        "not found at revision {revision}: {missing}; `holdfast kube log` tells when an object existed"
-    );
+    check_found(&targets, &state)?;
     check_types(&targets, &state.resources)?;
 
+    let revision = state.revision;
     match targets.iter().find_map(|it| it.namespace.as_ref()) {
         _ if count > 0 => {}
         Some(namespace) => {
@@ -116,5 +113,16 @@ pub(super) async fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
         }
         None => errln!("No resources found at revision {revision}."),
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(Document::none())
+}
+
+fn check_found(targets: &[Target], state: &State) -> anyhow::Result<()> {
+    let missing = targets.iter().filter_map(Target::place).filter(|it| state.get(it).is_none());
+    let missing = Vec::from_iter(missing.map(|it| title(&it))).join(", ");
+    let message = format!(
+        "not found at revision {}: {missing}; `holdfast kube log` tells when an object existed",
+        state.revision
+    );
+    ensure!(missing.is_empty(), Failure::NotFound.because(message));
+    Ok(())
 }

@@ -2,20 +2,22 @@
 
 use super::super::contract::Output;
 use super::{Problems, SourceArguments, parse_since};
-use crate::cli::legacy::ExitCode;
-use crate::cli::legacy::written;
+use crate::cli::document::Document;
+use crate::cli::output;
+use crate::cli::point::PointArguments;
 use anyhow::{Context, bail};
 use clap::Args;
 use holdfast_kube::Object;
 use holdfast_kube::print::{diff, plain, title};
 use holdfast_kube::selection::Selection;
+use holdfast_policies::outcome::{Failure, Outcome};
 use holdfast_restore::browse::{KeyHistory, Keys};
 use holdfast_restore::objects::history::{Step, Version, changes_only_status};
 use holdfast_restore::objects::object;
-use holdfast_restore::point::Points;
+use holdfast_restore::point::{Points, lost_head};
 use holdfast_restore::text;
 use serde_json::json;
-use std::io::{Write, stdout};
+use std::io::Write;
 use std::num::NonZeroUsize;
 
 /// Arguments of `holdfast kube log`.
@@ -59,18 +61,19 @@ struct Position {
     is_last_of_history: bool,
 }
 
-pub(super) async fn run(arguments: &LogArguments) -> anyhow::Result<ExitCode> {
+pub(super) async fn run(arguments: &LogArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let selection = Selection::parse(&arguments.object, Some(arguments.namespace.clone()))?;
-    let source = arguments.source.open().await?;
+    let source = arguments.source.open(&PointArguments::default(), outcome).await?;
+    outcome.extend(lost_head(source.vault.chain()).await);
     let targets = source.targets(&selection).await?;
     let place = targets.first().filter(|_| targets.len() == 1).and_then(|it| it.place());
     let place = place.context("name one object, as TYPE/NAME")?;
-    let (chain, mut problems) = (source.vault.chain(), Problems::default());
+    let (chain, mut problems) = (source.vault.chain(), Problems::new(outcome, arguments.patch));
     let restorable = Points::find(chain).await?.restorable;
     if let Some(last) = restorable.spans.last() {
-        source.warn_if_old(last.end().time_ms);
+        source.warn_if_old(last.end().time_ms, outcome);
     }
-    let mut damage = None;
+    let (since_ms, mut hidden) = (arguments.since.unwrap_or(0), Vec::new());
     for key in source.reader.layout.keys(&place) {
         let mut history = KeyHistory::new(chain, &restorable, Keys::Exact(key)).with_values();
         let mut next = async || -> anyhow::Result<Option<Version>> {
@@ -79,16 +82,16 @@ pub(super) async fn run(arguments: &LogArguments) -> anyhow::Result<ExitCode> {
             Ok(Some((change, read.and_then(|read| problems.check(&place, read)))))
         };
         let Some(first) = next().await? else {
-            damage = damage.or(history.obstacles().first().cloned());
+            hidden.extend(history.caveats(since_ms, None));
             continue;
         };
         let (mut current, mut count) = (Some(first), 0);
         let present =
             chain.catalogue().latest().map(|it| it.lineage_id.to_vec()).unwrap_or_default();
-        let mut later = present.clone();
-        while let Some(version) =
-            current.filter(|it| it.0.served_ms.1 >= arguments.since.unwrap_or(0))
-            && count < arguments.limit.map_or(usize::MAX, NonZeroUsize::get)
+        let (mut later, mut last, mut out) = (present.clone(), None, output::data());
+        let limit = arguments.limit.map_or(usize::MAX, NonZeroUsize::get);
+        while let Some(version) = current.filter(|it| it.0.served_ms.1 >= since_ms)
+            && count < limit
         {
             current = next().await?;
             if arguments.no_status && changes_only_status(&version, current.as_ref()) {
@@ -100,26 +103,27 @@ pub(super) async fn run(arguments: &LogArguments) -> anyhow::Result<ExitCode> {
                 is_earlier: *lineage != present,
                 is_last_of_history: *lineage != later,
             };
-            written(print(arguments, at, &version, current.as_ref()))?;
-            (count, later) = (count + 1, version.0.lineage);
+            print(&mut out, arguments, at, (&version, current.as_ref()))?;
+            out.flush()?;
+            (count, later) = (count + 1, version.0.lineage.clone());
+            last = Some(version.0);
         }
         if arguments.output == Output::Json {
-            written(writeln!(stdout(), "{}]", if count > 0 { "\n" } else { "[" }))?;
-            crate::cli::legacy::mark_streamed();
+            super::super::log::end_list(count == 0)?;
         }
-        super::super::log::print_gaps(&history);
+        outcome.extend(history.caveats(since_ms, last.as_ref().filter(|_| count == limit)));
         problems.finish()?;
-        return Ok(ExitCode::SUCCESS);
+        return Ok(Document::none());
     }
-    let damage = damage.map(|it| format!(", but changes may be missing: {it}"));
-    bail!("the vault holds no change of {}{}", title(&place), damage.unwrap_or_default())
+    outcome.extend(hidden);
+    bail!(Failure::NotFound.because(format!("the vault holds no change of {}", title(&place))))
 }
 
 fn print(
+    out: &mut impl Write,
     arguments: &LogArguments,
     Position { count, is_earlier, is_last_of_history }: Position,
-    version @ (change, after): &Version,
-    earlier: Option<&Version>,
+    (version @ (change, after), earlier): (&Version, Option<&Version>),
 ) -> std::io::Result<()> {
     let Step { kind, follows, writers, before, is_comparable } = Step::new(version, earlier);
     let shown = |object: &Object| {
@@ -134,7 +138,7 @@ fn print(
         diff::unified(before.as_ref(), after.as_ref(), arguments.show_secrets)
     });
     let kind = kind.word();
-    let (mut out, revision) = (stdout().lock(), change.entry.mod_revision);
+    let revision = change.entry.mod_revision;
     if arguments.output == Output::Json {
         let entry = json!({"revision": revision, "time_ms": change.time_ms, "change": kind,
             "managers": writers, "follows_previous": follows, "before_restore": is_earlier,

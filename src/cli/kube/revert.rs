@@ -5,19 +5,22 @@ use super::super::point::PointArguments;
 use super::cluster::ClusterArguments;
 use super::undelete::commands_for_needs;
 use super::{Source, SourceArguments};
-use crate::cli::legacy::ExitCode;
-use crate::cli::legacy::confirm;
+use crate::cli::consent::{self, Consent};
+use crate::cli::document::Document;
 use anyhow::{Context, bail, ensure};
 use clap::Args;
+use holdfast_kube::client::Client;
 use holdfast_kube::layout::Place;
 use holdfast_kube::print::{plain, title};
 use holdfast_kube::resources::Resource;
-use holdfast_kube::revert::{Live, MANAGER, Outcome, Revert};
+use holdfast_kube::revert::{Live, MANAGER, Revert, Verdict};
 use holdfast_kube::selection::Selection;
 use holdfast_kube::undelete::{self, Action, LostVolumes, Options, Plan};
 use holdfast_kube::{Object, State};
+use holdfast_policies::outcome::{Caveat, Failure, Kind, Outcome};
 use holdfast_restore::objects::edits::{self, Edit};
 use holdfast_restore::point;
+use holdfast_restore::revert::newest_point;
 use holdfast_restore::select::{Selected, Selector};
 use holdfast_restore::text;
 use serde_json::{Value, json};
@@ -102,9 +105,8 @@ impl Subject<'_> {
 
     async fn newest(&self) -> anyhow::Result<(State, Option<Object>)> {
         let _progress = self.source.progress();
-        let selected = crate::cli::legacy::outcome()
-            .take(point::select(self.source.vault.chain(), None).await?);
-        self.at(&selected).await
+        // Its version is compared with the cluster's, so damage that hides a later one shows.
+        self.at(point::select(self.source.vault.chain(), None).await?.peek()).await
     }
 
     /// The state that an old version is judged by: the chosen one, or that of its revision.
@@ -120,24 +122,74 @@ impl Subject<'_> {
         let selected = match chosen {
             Some(selected) => selected,
             // The vault may have that version, but no longer the whole state of its revision.
+            // Nothing is written from this state.
             None => match point::select(vault.chain(), Some(Selector::Revision(revision))).await {
-                Ok(selected) => selected.legacy(),
-                Err(_) => point::select(vault.chain(), None).await?.legacy(),
+                Ok(selected) => selected.peek().clone(),
+                Err(_) => point::select(vault.chain(), None).await?.peek().clone(),
             },
         };
         Ok(Some(edits::with_needs(vault.chain(), &selected, reader, old).await?))
     }
 
-    /// The newest state, and whether it has the cluster's version. Waits for a log that is written.
-    async fn catch_up(&mut self, live: &Object, wait: Duration) -> anyhow::Result<(State, bool)> {
+    /// The state that the options name, unless they name none.
+    async fn choose(
+        &mut self,
+        arguments: &RevertArguments,
+        client: &Client,
+        outcome: &Outcome,
+    ) -> anyhow::Result<Option<Selected>> {
+        let RevertArguments { which, cluster, wait, .. } = arguments;
+        if which.is_default() {
+            return Ok(None);
+        }
+        which.refuse_future(self.source.vault.chain()).await?;
+        let newest = newest_point(self.source.vault.chain()).await?;
+        if newest.is_some_and(|newest| which.reaches_beyond(newest)) {
+            cluster.wait_for_log(&mut self.source, client, *wait).await?;
+        }
+        Ok(Some(outcome.take(which.select(self.source.vault.chain()).await?)))
+    }
+
+    /// The version before the last edit, if the backup has all versions since.
+    async fn last_edit(
+        &self,
+        arguments: &RevertArguments,
+        newest: &State,
+        live: &Live<'_>,
+        is_current: bool,
+    ) -> anyhow::Result<Edit> {
+        let name = title(&self.place);
+        let none = format!("the backup has no version of {name}");
+        ensure!(newest.get(&self.place).is_some(), Failure::NotFound.because(none));
+        ensure!(
+            is_current,
+            Failure::Refused.because(format!(
+                "the backup lacks the present version of {name}, so its last edit is not known. \
+                 Run `holdfast backup` and try again, or return to the backup's newest state ({}) \
+                 with: {}",
+                text::time(newest.time_ms),
+                arguments.command(&self.place, newest.revision)
+            ))
+        );
+        let (Source { vault, reader }, _progress) = (&self.source, self.source.progress());
+        let edit = edits::last_edit((vault.chain(), reader), newest, &self.place, live.controllers);
+        edit.await.with_context(|| format!("cannot revert {name}"))
+    }
+
+    /// The newest state, and its version of the object. Waits for a log that is written.
+    async fn catch_up(
+        &mut self,
+        live: &Object,
+        wait: Duration,
+    ) -> anyhow::Result<(State, Option<Object>)> {
         let began = Instant::now();
         loop {
             let (state, stored) = self.newest().await?;
-            let is_current = stored.is_some_and(|stored| edits::is_current(&stored, live));
-            let is_logged = !self.source.vault.head().log_epochs().is_empty()
-                && self.source.age_warning(state.time_ms).is_none();
+            let is_current = stored.as_ref().is_some_and(|stored| edits::is_current(stored, live));
+            let is_logged =
+                self.source.has_log() && self.source.age_warning(state.time_ms).is_none();
             if is_current || !is_logged || began.elapsed() >= wait {
-                return Ok((state, is_current));
+                return Ok((state, stored));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
             self.source.vault.refresh().await?;
@@ -153,56 +205,45 @@ impl RevertArguments {
     }
 }
 
-pub(super) async fn run(arguments: &RevertArguments) -> anyhow::Result<ExitCode> {
+pub(super) async fn run(
+    arguments: &RevertArguments,
+    outcome: &Outcome,
+) -> anyhow::Result<Document> {
     let selection = Selection::parse(&arguments.object, Some(arguments.namespace.clone()))?;
-    let (client, source) = (arguments.cluster.client()?, arguments.source.open_to_restore().await?);
+    let client = arguments.cluster.client()?;
+    let source = arguments.source.open(&arguments.which, outcome).await?;
+    consent::show(outcome);
     let targets = source.targets(&selection).await?;
     let target = targets.first().filter(|_| targets.len() == 1);
     let named = target.and_then(|target| Some((&*target.resource, target.place()?)));
     let (resource, place) = named.context("name one object, as TYPE/NAME")?;
     let (name, mut subject) = (title(&place), Subject { source, resource, place });
 
-    let (is_chosen, chain) = (!arguments.which.is_default(), subject.source.vault.chain());
-    arguments.which.refuse_future(chain).await?;
-    let chosen = if is_chosen {
-        Some(crate::cli::legacy::outcome().take(arguments.which.select(chain).await?))
-    } else {
-        None
-    };
+    let chosen = subject.choose(arguments, &client, outcome).await?;
     let (state, stored) = match &chosen {
         Some(selected) => subject.at(selected).await?,
         None => subject.newest().await?,
     };
     let roots = std::slice::from_ref(&subject.place);
     let destination = arguments.cluster.destination(&client, &state, roots).await?;
-    ensure!(
-        stored.is_some() || !is_chosen,
+    let absent = format!(
         "the backup has no {name} at revision {}; `holdfast kube log` tells when it existed",
         state.revision
     );
+    ensure!(stored.is_some() || chosen.is_none(), Failure::NotFound.because(absent));
     let (failed, version) =
         (|| format!("cannot revert {name}"), stored.as_ref().map(Object::api_version));
     let live = Live::read(&client, resource, &subject.place, version).await.with_context(failed)?;
-    let (newest, is_current) = subject.catch_up(&live.object, arguments.wait).await?;
-    let undo = is_current.then(|| arguments.command(&subject.place, newest.revision));
-    let (old, revision, edit) = match stored.filter(|_| is_chosen) {
-        Some(stored) => (stored, state.revision, None),
-        None if is_current => {
-            let (chain, _progress) = (subject.source.vault.chain(), subject.source.progress());
-            let (backup, place) = ((chain, &subject.source.reader), &subject.place);
-            let edit = edits::last_edit(backup, &newest, place, live.controllers).await;
-            let edit = edit.with_context(failed)?;
-            (edit.before.clone(), edit.revision - 1, Some(edit))
-        }
-        None if newest.get(&subject.place).is_none() => {
-            bail!("the backup has no version of {name}")
-        }
-        None => bail!(
-            "the backup lacks the present version of {name}, so its last edit is not known. Run \
-             `holdfast backup` and try again, or return to the backup's newest state ({}) with: {}",
-            text::time(newest.time_ms),
-            arguments.command(&subject.place, newest.revision)
-        ),
+    let (newest, last) = subject.catch_up(&live.object, arguments.wait).await?;
+    let is_current = last.as_ref().is_some_and(|last| edits::is_current(last, &live.object));
+    let is_saved =
+        is_current || last.is_some_and(|last| !live.controllers.is_edit(&last, &live.object));
+    let undo = is_saved.then(|| arguments.command(&subject.place, newest.revision));
+    let (old, revision, edit) = if let Some(stored) = stored.filter(|_| chosen.is_some()) {
+        (stored, state.revision, None)
+    } else {
+        let edit = subject.last_edit(arguments, &newest, &live, is_current).await?;
+        (edit.before.clone(), edit.revision - 1, Some(edit))
     };
     ensure!(
         old.api_version() == live.object.api_version(),
@@ -219,14 +260,15 @@ pub(super) async fn run(arguments: &RevertArguments) -> anyhow::Result<ExitCode>
         ..Options::default()
     };
     let judged = revert.judge(needs.as_ref().unwrap_or(&state), &subject.place, options);
-    let plan = judged.await.with_context(failed)?;
+    let earlier = outcome.caveats().len();
+    let plan = outcome.take(judged.await.with_context(failed)?);
     let proposal = Proposal { revert, plan, revision, edit, undo };
-    let mut result = carry_out(arguments, &name, proposal).await?;
-    result["server"] = client.config().server().into();
-    if arguments.output == Output::Json {
-        crate::cli::legacy::set(result.clone());
-    }
-    Ok(if result["ok"] == true { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    proposal.weigh(outcome);
+    let caveats = outcome.caveats();
+    let warnings = Vec::from_iter(caveats.iter().skip(earlier).map(Caveat::text));
+    let mut fields = json!({"server": client.config().server(), "warnings": warnings});
+    let done = carry_out(arguments, (&name, proposal), &mut fields, outcome).await;
+    Ok(Document::object(fields).failed_with(done.err()))
 }
 
 fn describe(Edit { time_ms, managers, .. }: &Edit) -> String {
@@ -236,41 +278,44 @@ fn describe(Edit { time_ms, managers, .. }: &Edit) -> String {
 }
 
 impl Proposal<'_> {
-    fn warnings(&self) -> Vec<String> {
-        let left = self.revert.left_to_controllers().into_iter();
-        let mut warnings = Vec::from_iter(left.map(|(field, controller)| {
-            format!("{field} keeps its present value, since {controller} sets it")
-        }));
-        warnings.extend(
-            self.plan.steps.iter().flat_map(|step| &step.notes).chain(&self.plan.warnings).cloned(),
-        );
-        let overridden = self.revert.overridden();
+    fn weigh(&self, outcome: &Outcome) {
+        let writes = self.revert.writes();
+        // If they are all that differs, nothing of the old version returns.
+        let kept = if writes { Kind::LeftToOwner } else { Kind::NotAllBack };
+        for (field, controller) in self.revert.left_to_controllers() {
+            outcome
+                .add(kept, format!("{field} keeps its present value, since {controller} sets it"));
+        }
+        for note in self.plan.steps.iter().flat_map(|step| &step.notes) {
+            outcome.add(Kind::AsRequested, note);
+        }
+        let overridden = self.revert.overridden().join(", ");
         if !overridden.is_empty() {
-            let fields = overridden.join(", ");
-            warnings.push(format!("a default or an admission webhook overrides {fields}"));
+            let text = format!("a default or an admission webhook overrides {overridden}");
+            outcome.add(Kind::NotAllBack, text);
         }
         if self.revert.allocates_address() {
-            warnings.push("it gets a new cluster IP, which is not the one shown".to_owned());
+            outcome.add(Kind::LeftToOwner, "it gets a new cluster IP, which is not the one shown");
         }
-        match self.edit.as_ref().filter(|_| self.revert.writes()) {
+        match self.edit.as_ref().filter(|_| writes) {
             Some(edit) if edit.managers.iter().any(|manager| manager == MANAGER) => {
-                warnings.push("the last edit was a revert, and this takes it back".to_owned());
+                outcome
+                    .add(Kind::AsRequested, "the last edit was a revert, and this takes it back");
             }
-            Some(_) if self.revert.is_of_metadata() => warnings.push(
+            Some(_) if self.revert.is_of_metadata() => outcome.add(
+                Kind::AsRequested,
                 "the last edit changed only labels or annotations; `holdfast kube log --no-status` \
-                 lists earlier ones"
-                    .to_owned(),
+                 lists earlier ones",
             ),
             _ => {}
         }
-        if self.undo.is_none() && self.revert.writes() {
-            warnings.push(
-                "the backup lacks the present version; to be able to return to it, run `holdfast \
-                 backup` first"
-                    .to_owned(),
+        if self.undo.is_none() && writes {
+            outcome.add(
+                Kind::ContentUnsaved,
+                "the backup lacks the present version, which this would replace. Run `holdfast \
+                 backup`, and then this command again",
             );
         }
-        warnings
     }
 }
 
@@ -279,13 +324,15 @@ async fn check_needs(
     arguments: &RevertArguments,
     name: &str,
     plan: &Plan<'_>,
+    outcome: &Outcome,
 ) -> anyhow::Result<()> {
     for (place, reason) in plan.risks() {
         outln!("RETAIN {}: {reason}", title(place));
     }
     if plan.risks().next().is_some() && !arguments.dry_run {
-        confirm("Set the policy Retain?", arguments.yes)?;
-        let report = plan.retain(&|line| errln!("{}", plain(line))).await;
+        let permit =
+            consent::permit(outcome, Consent::unless(arguments.yes, "Set the policy Retain?"))?;
+        let report = plan.retain(&permit, &|line| errln!("{}", plain(line))).await;
         outln!("{report}");
         ensure!(report.is_whole(), "cannot revert {name}: a disk is still at risk");
     }
@@ -293,67 +340,68 @@ async fn check_needs(
         let flags = [arguments.source.flags(), arguments.cluster.flags()].concat();
         let commands =
             commands_for_needs(plan, &flags).into_iter().map(|line| format!("\n  {line}"));
-        bail!("cannot revert {name}: {}{}", plain(reason), String::from_iter(commands));
+        let text =
+            format!("cannot revert {name}: {}{}", plain(reason), String::from_iter(commands));
+        bail!(Failure::Refused.because(text));
     }
     Ok(())
 }
 
-/// Shows the plan, asks, writes and watches. Gives the JSON document.
+/// Shows the plan, asks, writes and watches. Adds what it has done to the JSON `fields`.
 async fn carry_out(
     arguments: &RevertArguments,
-    name: &str,
-    proposal: Proposal<'_>,
-) -> anyhow::Result<Value> {
-    let (warnings, revert) = (proposal.warnings(), proposal.revert);
+    (name, proposal): (&str, Proposal<'_>),
+    fields: &mut Value,
+    outcome: &Outcome,
+) -> anyhow::Result<()> {
+    let Proposal { revert, plan, revision, undo, .. } = proposal;
     let diff = if revert.writes() { revert.diff(arguments.show_secrets) } else { String::new() };
     if !diff.is_empty() {
-        let revision = proposal.revision;
         outln!("--- {name} now\n+++ {name} @{revision}\n{}", diff.trim_end());
     }
-    warnings.iter().for_each(|warning| outln!("WARNING: {warning}"));
-    check_needs(arguments, name, &proposal.plan).await?;
-    let mut result = json!({"revision": proposal.revision, "diff": diff, "warnings": warnings,
-        "undo": proposal.undo});
-    let (status, is_ok) = if !revert.writes() {
-        outln!(
-            "{}",
-            match warnings.is_empty() {
-                true => "It has that content already, so nothing was changed.",
-                false => "Nothing was changed.",
-            }
-        );
-        ("unchanged", warnings.is_empty())
-    } else if arguments.dry_run {
-        ("planned", revert.overridden().is_empty())
-    } else {
-        confirm("Go on?", arguments.yes)?;
-        if let Err(reason) = proposal.plan.check_needs_again().await {
-            bail!("cannot revert {name}: {}", plain(&reason));
+    (fields["revision"], fields["diff"], fields["undo"]) =
+        (json!(revision), json!(diff), json!(undo));
+    check_needs(arguments, name, &plan, outcome).await?;
+    if !revert.writes() {
+        fields["status"] = "unchanged".into();
+        match outcome.falls_short() {
+            true => outln!("Nothing was changed."),
+            false => outln!("It has that content already, so nothing was changed."),
         }
-        proposal.undo.iter().for_each(|undo| outln!("To take it back: {undo}"));
-        let is_whole = revert.overridden().is_empty();
-        let applied = revert.write().await.with_context(|| format!("cannot revert {name}"))?;
-        errln!("Written. Watching whether it stays.");
-        let outcome = applied.watch(arguments.wait).await;
-        match outcome.with_context(|| format!("{name} was written, but cannot be read again"))? {
-            Outcome::Reverted => {
-                if let Err(error) = applied.release().await {
-                    errln!("WARNING: its old field managers are not back: {error}");
-                }
-                let except = if is_whole { "" } else { ", except for what the cluster overrides" };
-                outln!("Reverted {name}{except}.");
-                ("reverted", is_whole)
+        return Ok(());
+    }
+    let permit =
+        consent::permit(outcome, Consent::unless(arguments.yes || arguments.dry_run, "Go on?"))?;
+    if arguments.dry_run {
+        fields["status"] = "planned".into();
+        return Ok(());
+    }
+    if let Err(reason) = plan.check_needs_again().await {
+        bail!(Failure::Refused.because(format!("cannot revert {name}: {}", plain(&reason))));
+    }
+    undo.iter().for_each(|undo| outln!("To take it back: {undo}"));
+    let is_whole = revert.overridden().is_empty();
+    let applied = revert.write(&permit).await.with_context(|| format!("cannot revert {name}"))?;
+    errln!("Written. Watching whether it stays.");
+    let verdict = applied.watch(arguments.wait).await;
+    match verdict.with_context(|| format!("{name} was written, but cannot be read again"))? {
+        Verdict::Reverted => {
+            if let Err(error) = applied.release().await {
+                outcome
+                    .add(Kind::NotAllBack, format!("its old field managers are not back: {error}"));
             }
-            Outcome::Lost(reason) => {
-                outln!(
-                    "FAILED: {name} was written, but {reason}.\nCorrect the value at its source, \
-                     or stop that controller first."
-                );
-                result["reason"] = reason.into();
-                ("changed", false)
-            }
+            let except = if is_whole { "" } else { ", except for what the cluster overrides" };
+            outln!("Reverted {name}{except}.");
+            fields["status"] = "reverted".into();
         }
-    };
-    (result["status"], result["ok"]) = (status.into(), is_ok.into());
-    Ok(result)
+        Verdict::Lost(reason) => {
+            let text = format!("{name} was written, but {reason}");
+            outln!(
+                "FAILED: {text}.\nCorrect the value at its source, or stop that controller first."
+            );
+            outcome.extend_shown([Caveat::new(Kind::NotAllBack, text)]);
+            (fields["status"], fields["reason"]) = ("changed".into(), reason.into());
+        }
+    }
+    Ok(())
 }

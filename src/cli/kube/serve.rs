@@ -3,12 +3,13 @@
 use super::super::point::PointArguments;
 use super::super::random_token;
 use super::SourceArguments;
-use crate::cli::legacy::ExitCode;
+use crate::cli::{consent, output};
 use anyhow::Context;
 use clap::Args;
 use holdfast_kube::State;
 use holdfast_kube::selection::Selection;
 use holdfast_kube::serve::Server;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::plan::shell_line;
 use holdfast_restore::text;
 use std::ffi::OsString;
@@ -55,13 +56,12 @@ impl Drop for Temporary {
     }
 }
 
-async fn read(arguments: &ServeArguments) -> anyhow::Result<State> {
-    let source = arguments.source.open().await?;
-    let selected =
-        crate::cli::legacy::outcome().take(arguments.which.select(source.vault.chain()).await?);
+async fn read(arguments: &ServeArguments, outcome: &Outcome) -> anyhow::Result<State> {
+    let source = arguments.source.open(&arguments.which, outcome).await?;
+    let selected = outcome.take(arguments.which.select(source.vault.chain()).await?);
     let state = source.state(&selected, &Selection::default()).await?;
     if arguments.which.is_default() {
-        source.warn_if_old(state.time_ms);
+        source.warn_if_old(state.time_ms, outcome);
     }
     if state.all().next().is_none() {
         source.check_is_kubernetes(&selected).await?;
@@ -69,12 +69,13 @@ async fn read(arguments: &ServeArguments) -> anyhow::Result<State> {
     Ok(state)
 }
 
-pub(super) async fn run(arguments: &ServeArguments) -> anyhow::Result<ExitCode> {
+/// Gives the exit code of the command that it has run.
+pub(super) async fn run(arguments: &ServeArguments, outcome: &Outcome) -> anyhow::Result<u8> {
     let port = arguments.port.unwrap_or(0);
     let server = async {
         Server::bind(port).await.with_context(|| format!("cannot listen on 127.0.0.1:{port}"))
     };
-    let (server, state) = futures::try_join!(server, read(arguments))?;
+    let (server, state) = futures::try_join!(server, read(arguments, outcome))?;
     let [interrupt, terminate, hangup] =
         [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()].map(signal);
     let (mut interrupt, mut terminate, mut hangup) = (interrupt?, terminate?, hangup?);
@@ -85,28 +86,28 @@ pub(super) async fn run(arguments: &ServeArguments) -> anyhow::Result<ExitCode> 
         &server.kubeconfig(&format!("holdfast-revision-{}", state.revision)),
     )?;
     let (objects, time) = (text::count(state.all().count(), "object"), text::time(state.time_ms));
+    consent::show(outcome);
     errln!("Serving {objects} of revision {} ({time}), read-only.", state.revision);
     let client = async {
         let Some((program, rest)) = arguments.command.split_first() else {
             let path = config.0.display().to_string();
-            println!("export KUBECONFIG={}", shell_line(&[path]));
+            let mut out = output::data();
+            writeln!(out, "export KUBECONFIG={}", shell_line(&[path]))
+                .and_then(|()| out.flush())?;
             errln!("Run that line in another terminal. Ctrl-C ends the server.");
             interrupt.recv().await;
-            return Ok(ExitCode::SUCCESS);
+            return Ok(0);
         };
         // Ctrl-C reaches the command too, which may be a shell that goes on.
         let mut command = tokio::process::Command::new(program);
         let status =
             command.args(rest).env("KUBECONFIG", &config.0).kill_on_drop(true).status().await;
         let status = status.with_context(|| format!("cannot run {}", program.display()))?;
-        Ok(status
-            .code()
-            .and_then(|it| u8::try_from(it).ok())
-            .map_or(ExitCode::FAILURE, ExitCode::from))
+        Ok(status.code().and_then(|it| u8::try_from(it).ok()).unwrap_or(1))
     };
-    let stopped = if arguments.command.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    let stopped = u8::from(!arguments.command.is_empty());
     tokio::select! {
-        never = server.run(state, Box::new(|problem| errln!("WARNING: {problem}"))) => match never {},
+        never = server.run(state, Box::new(|problem| errln!("holdfast: {problem}"))) => match never {},
         ended = client => ended,
         _ = terminate.recv() => Ok(stopped),
         _ = hangup.recv() => Ok(stopped),

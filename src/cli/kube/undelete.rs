@@ -3,11 +3,13 @@
 use super::super::contract::Output;
 use super::super::now_ms;
 use super::super::point::PointArguments;
-use super::super::progress::Progress;
+use crate::cli::consent::{self, Consent};
+use crate::cli::document::Document;
+use holdfast_kube::State;
+use holdfast_policies::outcome::{Caveat, Failure, Kind, Outcome};
+
 use super::cluster::ClusterArguments;
-use super::{ScopeArguments, SourceArguments, parse_since};
-use crate::cli::legacy::ExitCode;
-use crate::cli::legacy::confirm;
+use super::{ScopeArguments, Source, SourceArguments, parse_since};
 use anyhow::ensure;
 use clap::{Args, ValueEnum};
 use holdfast_kube::client::Client;
@@ -17,22 +19,22 @@ use holdfast_kube::selection::Selection;
 use holdfast_kube::undelete::{self, Exclusion, Options, Plan, Report};
 use holdfast_restore::objects::choice::Choice;
 use holdfast_restore::objects::deleted::{naming, undelete_command};
-use holdfast_restore::objects::search::{Search, When};
+use holdfast_restore::objects::search::{Search, SearchError, When};
 use holdfast_restore::past::Past;
-use holdfast_restore::point::Points;
+use holdfast_restore::point::{Points, lost_head};
 use holdfast_restore::text;
 use holdfast_vault::chain::Chain;
 use serde_json::json;
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::time::Duration;
 
 /// The most commands that are printed for one purpose.
 const MAX_COMMANDS: usize = 10;
-const EMPTIED: &str = "What you named exists, but not all that it had.";
-const LEFT_OUT: &str = "Something of that time is still missing, and returns only by name; \
-    --exclude accepts that.";
-const BLIND: &str = "Nothing of this state is missing, but the backup may lack the deletion that you \
-    mean. If it has a moment before that, choose it with --time or --revision.";
+const EMPTIED: &str = "what you named exists, but not all that it had";
+const LEFT_OUT: &str = "something of that time is still missing, and returns only by name; \
+    --exclude accepts that";
+const BLIND: &str = "nothing of this state is missing, but the backup may lack the deletion that you \
+    mean. If it has a moment before that, choose it with --time or --revision";
 const UNRECORDED: &str = "the backup does not have this deletion, so it may lack what was changed \
     or created after its newest state";
 
@@ -115,7 +117,7 @@ enum LostVolumes {
 }
 
 impl UndeleteArguments {
-    async fn when(&self, chain: &Chain) -> anyhow::Result<When> {
+    async fn when(&self, chain: &Chain, outcome: &Outcome) -> anyhow::Result<When> {
         self.which.refuse_future(chain).await?;
         Ok(match (self.since, self.deletion) {
             (Some(since_ms), _) => {
@@ -126,14 +128,11 @@ impl UndeleteArguments {
                 When::Between(Period { since_ms, until_ms })
             }
             (None, Some(revision)) if self.which.is_default() => When::Deletion(revision),
-            (None, Some(revision)) => When::DeletionIn(
-                revision,
-                crate::cli::legacy::outcome().take(self.which.select(chain).await?).into(),
-            ),
+            (None, Some(revision)) => {
+                When::DeletionIn(revision, outcome.take(self.which.select(chain).await?).into())
+            }
             (None, None) if self.which.is_default() => When::Last,
-            (None, None) => When::Moment(
-                crate::cli::legacy::outcome().take(self.which.select(chain).await?).into(),
-            ),
+            (None, None) => When::Moment(outcome.take(self.which.select(chain).await?).into()),
         })
     }
 
@@ -150,6 +149,16 @@ impl UndeleteArguments {
             true => self.scope.selection(&self.objects, None),
             false => Ok(selection),
         }
+    }
+
+    /// Whether the result depends on the cluster's last changes.
+    fn needs_newest(&self) -> bool {
+        self.overwrite || self.deletion.is_none() && !self.which.is_numbered()
+    }
+
+    /// The flags that name the same backup and cluster in another command.
+    fn flags(&self) -> Vec<String> {
+        [self.source.flags(), self.cluster.flags()].concat()
     }
 
     fn options(&self, search: &Search<'_>, choice: &Choice) -> Options {
@@ -171,154 +180,217 @@ impl UndeleteArguments {
     }
 }
 
-pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCode> {
+pub(super) async fn run(
+    arguments: &UndeleteArguments,
+    outcome: &Outcome,
+) -> anyhow::Result<Document> {
     let selection = arguments.selection()?;
-    let (client, source) = (arguments.cluster.client()?, arguments.source.open_to_restore().await?);
+    let client = arguments.cluster.client()?;
+    let mut source = arguments.source.open(&arguments.which, outcome).await?;
+    consent::show(outcome);
+    let is_current = arguments.needs_newest()
+        && arguments.cluster.wait_for_log(&mut source, &client, arguments.wait).await?;
     let (chain, reader) = (source.vault.chain(), &source.reader);
-    let points = Points::find(chain).await?;
+    let (points, of_opening) = (Points::find(chain).await?, outcome.caveats().len());
     let search = Search {
         selection: &selection,
         helm_release: arguments.helm_release.clone(),
-        when: arguments.when(chain).await?,
+        when: arguments.when(chain, outcome).await?,
         past: Past::new(chain, &points, Some(reader)),
         reader,
-        warnings: RefCell::default(),
+        outcome,
+        is_current,
         is_blind: Cell::default(),
     };
-    let age = source.age_warning(search.past.end().served.until_ms);
-    if let (When::Last | When::Deletion(_) | When::DeletionIn(..), Some(text)) = (&search.when, age)
-    {
-        search.warn_if(true, &text);
+    if let When::Last | When::Deletion(_) | When::DeletionIn(..) = search.when {
+        source.warn_if_old(search.past.end().served.until_ms, outcome);
     }
-    let result = undelete(arguments, &search, &client).await;
-    // A plan takes the warnings that it shows.
-    search.warnings.take().iter().for_each(|text| errln!("WARNING: {text}"));
-    result
-}
-
-async fn undelete(
-    arguments: &UndeleteArguments,
-    search: &Search<'_>,
-    client: &Client,
-) -> anyhow::Result<ExitCode> {
-    let progress = Progress::reading("Reading", search.past.chain.access().store(), 0);
-    let choice = search.choose().await;
-    search.doubt(&search.past.damage());
-    let choice = choice?;
-    let destination = arguments.cluster.destination(client, &choice.state, &choice.roots).await?;
-    search.check_is_newest(&choice, client, arguments.options(search, &choice)).await?;
-    let options = arguments.options(search, &choice);
-    let (choice, newest) = search.follow_reused_names(choice, client, options).await?;
-    let request = choice.request(arguments.options(search, &choice), newest.as_ref());
-    let mut plan = Plan::of(&choice.state, &choice.roots, client, request).await?;
-    let loss = search.loss(&choice, &plan, client).await?;
+    if let When::Last | When::Between(_) = search.when {
+        outcome.extend(lost_head(chain).await);
+    }
+    let run = Run { arguments, source: &source, search, client, of_opening };
+    let progress = source.progress();
+    let chosen = run.choose().await.inspect_err(|_| run.search.report_damage(None));
+    let (choice, newest, destination) = chosen?;
+    let request = choice.request(arguments.options(&run.search, &choice), newest.as_ref());
+    let plan = outcome.take(Plan::of(&choice.state, &choice.roots, &run.client, request).await?);
+    let loss = run.search.loss(&choice, &plan, &run.client).await;
+    run.search.report_damage(Some(&choice));
+    let loss = loss?;
     drop(progress);
     plan.check_exclusions()?;
+    run.weigh(&choice, &plan, loss);
+    run.print_plan(&choice, &plan, &destination);
+    Ok(run.finish(&choice, &plan).await)
+}
 
-    search.doubt(&search.past.damage());
-    let doubt = loss.as_ref().map(|_| EMPTIED).or(search.is_blind.get().then_some(BLIND));
-    let doubt = doubt.or(plan.left_out().first().map(|_| LEFT_OUT));
-    plan.warnings.extend(search.warnings.take().into_iter().chain(loss));
-    if matches!(search.when, When::Last) && choice.has_unrecorded(&plan) {
-        plan.warnings.push(UNRECORDED.to_owned());
-    }
-    let replaced = choice.kept_replacements(&plan);
-    plan.warnings.extend(replaced.first().map(|first| {
-        format!("{} has replaced a deleted object with other content", title(&first.place))
-    }));
-    let flags = [arguments.source.flags(), arguments.cluster.flags()].concat();
-    let (nearby, by_name) = (choice.nearby(&plan), choice.nearby_by_name(&plan));
-    outln!("From revision {} {}.", choice.state.revision, choice.reason);
-    if nearby.is_none() && by_name.is_none() {
-        outln!(
-            "The backup shows nothing else that is missing since a deletion within {} minutes.",
-            Pause::NEARBY.ms / 60_000
-        );
-    }
-    plan.warnings.extend(nearby.map(|(text, period)| {
-        let command = undelete_command(&[period, flags.clone()].concat());
-        format!("{text}. To undo all of that time: {command}")
-    }));
-    plan.warnings.extend(by_name);
-    outln!("Into {destination}.\n{plan}");
+/// One undelete.
+struct Run<'a> {
+    arguments: &'a UndeleteArguments,
+    source: &'a Source,
+    search: Search<'a>,
+    client: Client,
+    /// The number of caveats from before the search, which the field `warnings` leaves out.
+    of_opening: usize,
+}
 
-    let (report, mut is_whole) = carry_out(arguments, &plan, doubt, replaced.is_empty()).await?;
-    // A period alone does not ask for what may have gone on purpose, but a type does.
-    is_whole &= plan.left_out().is_empty() || !search.selection.has_types();
-    let commands = |all: Vec<Vec<String>>| {
-        let command = |words| undelete_command(&[words, flags.clone()].concat());
-        Vec::from_iter(all.into_iter().take(MAX_COMMANDS).map(command))
-    };
-    let lacking = commands_for_needs(&plan, &flags);
-    let overwrites = commands(choice.overwrites(&plan, &search.past));
-    let left_out = commands(choice.commands_by_name(&plan, &search.past));
-    for (purpose, commands) in [
-        ("To bring back what the blocked workloads need:", &lacking),
-        ("To give what was replaced its old content:", &overwrites),
-        ("To bring back what may have been deleted on purpose:", &left_out),
-    ] {
-        if !commands.is_empty() {
-            outln!("{purpose}\n  {}", commands.join("\n  "));
+fn with_kind(error: SearchError) -> anyhow::Error {
+    match error {
+        SearchError::Refused(_) => Failure::Refused.because(error).into(),
+        SearchError::Unknown(_) => Failure::NotFound.because(error).into(),
+        other => other.into(),
+    }
+}
+
+fn creates(plan: &Plan<'_>) -> bool {
+    plan.steps.iter().any(|step| step.action.writes())
+}
+
+impl Run<'_> {
+    /// What returns, the newest state if the plan needs it, and the cluster in words.
+    async fn choose(&self) -> anyhow::Result<(Choice, Option<State>, String)> {
+        let Run { arguments, search, client, .. } = self;
+        let choice = search.choose().await.map_err(with_kind)?;
+        let destination =
+            arguments.cluster.destination(client, &choice.state, &choice.roots).await?;
+        let options = arguments.options(search, &choice);
+        search.check_is_newest(&choice, client, options.clone()).await.map_err(with_kind)?;
+        let followed = search.follow_reused_names(choice, client, options).await;
+        let (choice, newest) = followed.map_err(with_kind)?;
+        Ok((choice, newest, destination))
+    }
+
+    /// Adds what the plan may get wrong, and what it leaves missing.
+    fn weigh(&self, choice: &Choice, plan: &Plan<'_>, loss: Option<String>) {
+        let (search, outcome) = (&self.search, self.search.outcome);
+        let is_last = matches!(search.when, When::Last);
+        if is_last && creates(plan) && !search.is_current && self.source.has_log() {
+            let text = format!(
+                "the revision log ends at {}, so the last deletion may have had another content. \
+                 Wait for the agent, or {}",
+                text::time(search.past.end().served.until_ms),
+                choice.advice
+            );
+            outcome.add(Kind::LogBehind, text);
+        }
+        search.warn_if(is_last && choice.has_unrecorded(plan), Kind::EarlierState, UNRECORDED);
+        for text in choice.deleted_twice(plan, &self.arguments.flags()) {
+            outcome.add(Kind::DeletedTwice, text);
+        }
+        let replaced = choice.kept_replacements(plan).first().map(|first| {
+            format!("{} has replaced a deleted object with other content", title(&first.place))
+        });
+        let loss = loss.map(|text| if creates(plan) { text } else { format!("{EMPTIED}: {text}") });
+        let left_out = plan.left_out().first().map(|first| format!("{}: {LEFT_OUT}", title(first)));
+        let missing = loss.into_iter().chain(replaced).chain(left_out);
+        outcome.extend(missing.map(|text| Caveat::new(Kind::NotAllBack, text)));
+    }
+
+    fn print_plan(&self, choice: &Choice, plan: &Plan<'_>, destination: &str) {
+        let (nearby, by_name) = (choice.nearby(plan), choice.nearby_by_name(plan));
+        outln!("From revision {} {}.", choice.state.revision, choice.reason);
+        if nearby.is_none() && by_name.is_none() {
+            outln!(
+                "The backup shows nothing else that is missing since a deletion within {} minutes.",
+                Pause::NEARBY.ms / 60_000
+            );
+        }
+        let nearby = nearby.map(|(text, period)| {
+            let command = undelete_command(&[period, self.arguments.flags()].concat());
+            format!("{text}. To undo all of that time: {command}")
+        });
+        let others = nearby.into_iter().chain(by_name);
+        self.search.outcome.extend(others.map(|text| Caveat::new(Kind::OtherDeletions, text)));
+        outln!("Into {destination}.\n{plan}");
+    }
+
+    /// Everything after the plan.
+    async fn finish(&self, choice: &Choice, plan: &Plan<'_>) -> Document {
+        let (search, flags) = (&self.search, self.arguments.flags());
+        let caveats = search.outcome.caveats();
+        let warnings = Vec::from_iter(caveats.iter().skip(self.of_opening).map(Caveat::text));
+        let mut fields = json!({"revision": choice.state.revision, "warnings": warnings,
+            "server": plain(self.client.config().server()), "plan": plan.to_json()});
+        let done = self.carry_out(plan).await;
+        if let Ok(report) = &done {
+            self.judge(plan, report.as_ref());
+        }
+        if let Ok(Some(report)) = &done {
+            fields["result"] = report.to_json();
+        }
+        let commands = |all: Vec<Vec<String>>| {
+            let command = |words| undelete_command(&[words, flags.clone()].concat());
+            Vec::from_iter(all.into_iter().take(MAX_COMMANDS).map(command))
+        };
+        let lacking = commands_for_needs(plan, &flags);
+        let overwrites = commands(choice.overwrites(plan, &search.past));
+        let left_out = commands(choice.commands_by_name(plan, &search.past));
+        for (purpose, commands) in [
+            ("To bring back what the blocked workloads need:", &lacking),
+            ("To give what was replaced its old content:", &overwrites),
+            ("To bring back what may have been deleted on purpose:", &left_out),
+        ] {
+            if !commands.is_empty() {
+                outln!("{purpose}\n  {}", commands.join("\n  "));
+            }
+        }
+        fields["commands"] = [lacking, overwrites, left_out].concat().into();
+        Document::object(fields).failed_with(done.err())
+    }
+
+    /// Gives the report if something was written.
+    async fn carry_out(&self, plan: &Plan<'_>) -> anyhow::Result<Option<Report>> {
+        let UndeleteArguments { dry_run, yes, .. } = *self.arguments;
+        if (!creates(plan) || plan.lacks_rights) && plan.risks().next().is_none() {
+            return Ok(None);
+        }
+        let permit =
+            consent::permit(self.search.outcome, Consent::unless(yes || dry_run, "Go on?"))?;
+        if dry_run {
+            return Ok(None);
+        }
+        let tell = |line: &str| errln!("{}", plain(line));
+        let report = match plan.lacks_rights {
+            true => plan.retain(&permit, &tell).await,
+            false => plan.execute(&permit, &tell).await,
+        };
+        outln!("\n{report}");
+        Ok(Some(report))
+    }
+
+    /// Says whether all is back.
+    fn judge(&self, plan: &Plan<'_>, report: Option<&Report>) {
+        let outcome = self.search.outcome;
+        let shortfall = match () {
+            () if plan.lacks_rights => {
+                Some("rights are missing. Use another kubeconfig, or --keep-going for the rest")
+            }
+            () if plan.is_blocked() => Some("what is marked BLOCKED does not return"),
+            () if plan.keeps_replacements() => {
+                Some("not everything is the object that was deleted")
+            }
+            () if report.is_some_and(|it| !it.is_whole()) => {
+                Some("not everything is back as it was")
+            }
+            () if creates(plan) => None,
+            () if self.search.is_blind.get() => Some(BLIND),
+            () if !plan.is_ready() => {
+                Some("nothing is missing, but not all of it is ready. `kubectl describe` says why")
+            }
+            () => None,
+        };
+        outcome.extend(shortfall.map(|text| Caveat::new(Kind::NotAllBack, text)));
+        match report {
+            Some(_) if plan.lacks_rights => outln!("Nothing else was changed."),
+            Some(_) => {}
+            None if plan.writes() || outcome.falls_short() => outln!("Nothing was changed."),
+            None => outln!("Nothing is missing, so nothing was changed."),
         }
     }
-    if arguments.output == Output::Json {
-        let mut result = json!({"revision": choice.state.revision, "server": plain(client.config().server()),
-            "warnings": plan.warnings, "plan": plan.to_json(), "ok": is_whole});
-        result["commands"] = [lacking, overwrites, left_out].concat().into();
-        if let Some(report) = report {
-            result["result"] = report.to_json();
-        }
-        crate::cli::legacy::set(result.clone());
-    }
-    Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// The commands that bring back what the workloads of a plan lack.
 pub(super) fn commands_for_needs(plan: &Plan<'_>, flags: &[String]) -> Vec<String> {
     let command = |place| undelete_command(&[&naming(&[place]), flags].concat());
     plan.lacking().into_iter().take(MAX_COMMANDS).map(command).collect()
-}
-
-/// Gives the report if something was written, and whether all is back. `doubt` is why a plan that
-/// creates nothing does not prove that.
-async fn carry_out(
-    arguments: &UndeleteArguments,
-    plan: &Plan<'_>,
-    doubt: Option<&str>,
-    has_chosen_all: bool,
-) -> anyhow::Result<(Option<Report>, bool)> {
-    let creates = plan.steps.iter().any(|step| step.action.writes());
-    let doubt = doubt.filter(|_| !creates);
-    let is_replaced = plan.keeps_replacements() || !has_chosen_all;
-    let is_whole =
-        !plan.is_blocked() && !is_replaced && doubt.is_none() && (creates || plan.is_ready());
-    let has_work = creates && !plan.lacks_rights || plan.risks().next().is_some();
-    let mut report = None;
-    if has_work && !arguments.dry_run {
-        confirm("Go on?", arguments.yes)?;
-        let tell = |line: &str| errln!("{}", plain(line));
-        let done = match plan.lacks_rights {
-            true => plan.retain(&tell).await,
-            false => plan.execute(&tell).await,
-        };
-        outln!("\n{done}");
-        report = Some(done);
-    }
-    let changed =
-        if report.is_some() { "Nothing else was changed." } else { "Nothing was changed." };
-    match doubt {
-        _ if plan.lacks_rights => {
-            outln!("{changed} Use another kubeconfig, or --keep-going for the rest.");
-        }
-        Some(doubt) if !plan.is_blocked() => outln!("{doubt} {changed}"),
-        _ if has_work => {}
-        _ if is_whole => outln!("Nothing is missing, so nothing was changed."),
-        _ if plan.is_blocked() => outln!("{changed}"),
-        _ if is_replaced => {
-            outln!("Not everything is the object that was deleted. {changed}");
-        }
-        _ => outln!("Nothing is missing, but not all of it is ready. `kubectl describe` says why."),
-    }
-    let is_whole = is_whole && report.as_ref().is_none_or(Report::is_whole);
-    Ok((report, is_whole))
 }

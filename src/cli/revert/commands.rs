@@ -18,7 +18,7 @@ impl Run<'_> {
         if self.arguments.etcd.has_typed_password() {
             outln!("Give etcd's password again, with --password-file or ETCDCTL_PASSWORD.");
         }
-        if !self.connection.is_backed_up() && !cover.is_exact {
+        if cover.lacking > 0 || !self.connection.is_backed_up() && !cover.is_exact {
             return outln!("No command undoes this, because the vault lacks this state of etcd.");
         }
         let revision = if cover.is_exact { cover.revision } else { self.plan.etcd_revision };

@@ -6,6 +6,7 @@ use anyhow::ensure;
 use holdfast_agent::etcd::continuity::{Continuity, HistoryEnd};
 use holdfast_agent::etcd::survey::connect_with_limit;
 use holdfast_api::client::Client;
+use holdfast_policies::outcome::{Failure, Kind, Outcome};
 use holdfast_vault::Vault;
 use holdfast_vault::log::Log;
 
@@ -29,6 +30,7 @@ impl Connection {
         arguments: &RevertArguments,
         place: &VaultPlace,
         vault: &Vault,
+        outcome: &Outcome,
     ) -> anyhow::Result<Connection> {
         let configured = place.config.as_ref().map(|config| &config.etcd);
         let config = arguments.etcd.or_configured(configured)?;
@@ -55,8 +57,9 @@ impl Connection {
             Err(error) => return Err(error.into()),
         };
         if let Some(doubt) = &doubt {
-            ensure!(arguments.other_cluster, "{doubt}. To write to it anyway, add --other-cluster");
-            errln!("WARNING: {doubt}");
+            let refusal = format!("{doubt}. To write to it anyway, add --other-cluster");
+            ensure!(arguments.other_cluster, Failure::Refused.because(refusal));
+            outcome.add(Kind::AsRequested, doubt);
         }
         Ok(Connection { client, endpoints, revision })
     }

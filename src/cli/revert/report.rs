@@ -2,17 +2,18 @@
 
 use super::super::browse::{key_json, printable};
 use super::super::contract::Output;
-use super::super::describe;
+
 use super::Run;
-use crate::cli::legacy::written;
-use crate::cli::output::data as output;
+use crate::cli::document::Document;
+use crate::cli::output::Stream;
 use anyhow::bail;
+use holdfast_policies::outcome::{Failure, Kind};
 use holdfast_restore::browse::patch;
 use holdfast_restore::revert::{Action, Plan, Step, Written};
 use holdfast_restore::text;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
-use std::io::Write;
+use std::io::{BufWriter, Write};
 
 /// The keys of each action that a list names.
 const MAX_LISTED: u64 = 20;
@@ -64,10 +65,7 @@ impl Run<'_> {
 
     /// Prints at most `limit` keys of each action. Keys and values are data, and are not wrapped.
     fn list(&self, plan: &Plan, limit: u64, shows: fn(Action) -> bool) -> anyhow::Result<()> {
-        let mut out: Box<dyn Write> = match self.arguments.output {
-            Output::Json => Box::new(std::io::stderr()),
-            Output::Table => Box::new(output()),
-        };
+        let mut out = BufWriter::new(Stream::for_people());
         let (mut counts, mut left_out) = (BTreeMap::<Action, u64>::new(), 0);
         for step in plan.steps() {
             let step = step?;
@@ -79,20 +77,15 @@ impl Run<'_> {
                 left_out += 1;
                 continue;
             }
-            written(writeln!(out, "  {sign} {}{remark}", printable(step.key())))?;
-            for line in self.patch(&step).unwrap_or_default().lines() {
-                written(writeln!(out, "      {line}"))?;
+            writeln!(out, "  {sign} {}{remark}", printable(step.key()))?;
+            for line in patch_of(&step, self.arguments.patch).unwrap_or_default().lines() {
+                writeln!(out, "      {line}")?;
             }
         }
         if left_out > 0 {
-            written(writeln!(out, "  and {left_out} more; --dry-run lists all"))?;
+            writeln!(out, "  and {left_out} more; --dry-run lists all")?;
         }
-        Ok(written(out.flush())?)
-    }
-
-    fn patch(&self, step: &Step) -> Option<String> {
-        let is_shown = self.arguments.patch && step.action.writes();
-        is_shown.then(|| patch(step.live.as_ref(), step.wanted.as_ref()))
+        Ok(out.flush()?)
     }
 
     /// Says whether etcd has the wanted state, by a plan that was made after all writes.
@@ -113,16 +106,29 @@ impl Run<'_> {
                 text = format!("{text}{joint} {} {what}", text::count(*count, "key"));
             }
             outln!("{text}.");
+            if skipped > 0 {
+                let keys = text::count(skipped, "key");
+                self.outcome.add(
+                    Kind::LeftToOwner,
+                    format!("{keys} with a lease must be written by clients"),
+                );
+            }
             return Ok(());
         }
-        if differing == 0 && existing > 0 {
-            bail!("no key is as in revision {revision}: --only-missing changes no key that exists");
-        }
         if differing == 0 {
-            bail!(
-                "no key is as in revision {revision}: a key with a lease belongs to its client, \
-                 which must write it again"
+            let (count, keys) = (
+                text::count(after.replaced, "deleted key"),
+                "--only-missing changes no key that exists",
             );
+            bail!(Failure::Shortfall.because(match () {
+                () if after.replaced > 0 =>
+                    format!("etcd has another value for {count} than revision {revision}: {keys}"),
+                () if existing > 0 => format!("no key is as in revision {revision}: {keys}"),
+                () => format!(
+                    "no key is as in revision {revision}: a key with a lease belongs to its \
+                     client, which must write it again"
+                ),
+            }));
         }
         if self.plan.writes() > 0 {
             outln!("Not reverted:");
@@ -139,24 +145,20 @@ impl Run<'_> {
         ];
         let causes = causes.iter().filter(|(count, _)| *count > 0);
         let causes = causes.map(|(count, cause)| format!("{} {cause}", text::count(*count, "key")));
-        bail!(
+        bail!(Failure::Shortfall.because(format!(
             "etcd does not have the state of revision {revision}: {}",
             Vec::from_iter(causes).join("; ")
-        )
+        )))
     }
 
     /// One document. Its keys are streamed, because there may be millions.
-    pub(super) fn print_json(
-        &self,
-        report: &Report,
-        error: Option<&anyhow::Error>,
-    ) -> anyhow::Result<()> {
+    pub(super) fn into_document(self, report: &Report) -> Document {
         let count = |(action, ..): &(Action, char, &str, &str)| {
             Some((json!(action).as_str()?.to_owned(), json!(self.plan.count(*action))))
         };
         let head = json!({
-            "ok": report.is_reached,
-            "error": error.map(describe),
+            "reached": report.is_reached,
+            "error": null,
             "dry_run": self.arguments.dry_run,
             "revision": self.revision,
             "etcd_revision": self.plan.etcd_revision,
@@ -167,18 +169,29 @@ impl Run<'_> {
             "conflicts": report.written.conflicts,
             "differing": report.differing,
         });
-        let (head, mut out, mut separator) = (head.to_string(), output(), "");
-        written(write!(out, "{},\"keys\":[", head.strip_suffix('}').unwrap_or(&head)))?;
-        for step in self.plan.steps() {
-            let step = step?;
-            if step.action != Action::Unchanged {
-                let mut fields = key_json(step.key());
-                fields.insert("action".to_owned(), json!(step.action));
-                fields.extend(self.patch(&step).map(|text| ("patch".to_owned(), json!(text))));
-                written(write!(out, "{separator}\n{}", Value::Object(fields)))?;
-                separator = ",";
-            }
-        }
-        Ok(written(writeln!(out, "\n]}}").and_then(|()| out.flush()))?)
+        let (plan, has_patches) = (self.plan, self.arguments.patch);
+        Document::streamed(
+            head,
+            "keys",
+            Box::new(move |print| {
+                for step in plan.steps() {
+                    let step = step?;
+                    if step.action != Action::Unchanged {
+                        let mut fields = key_json(step.key());
+                        fields.insert("action".to_owned(), json!(step.action));
+                        fields.extend(
+                            patch_of(&step, has_patches)
+                                .map(|text| ("patch".to_owned(), json!(text))),
+                        );
+                        print(Value::Object(fields))?;
+                    }
+                }
+                Ok(())
+            }),
+        )
     }
+}
+
+fn patch_of(step: &Step, is_wanted: bool) -> Option<String> {
+    (is_wanted && step.action.writes()).then(|| patch(step.live.as_ref(), step.wanted.as_ref()))
 }

@@ -215,7 +215,7 @@ async fn exclusions(cluster: &mut Cluster<'_>) {
         cluster.kube(&line.replace(" -v ", " ")).await
     };
 
-    let short = out(plan("--exclude jobs").await);
+    let short = success(&plan("--exclude jobs").await);
     assert_has(&short, &["create     deployment (2)", "--exclude jobs leaves out nothing"]);
     assert!(!short.contains("some/web"), "{short}");
     let json = out(plan("--exclude deploy/web,secrets -o json").await);
@@ -279,7 +279,10 @@ async fn what_is_refused_or_replaced_is_mended_by_the_printed_command() {
     let refused = failure(&cluster.kube(&revert).await);
     assert_has(&refused, &["configmap default/old is gone", "--keep-going"]);
     assert_eq!(cluster.field("deploy/web", "..configMapKeyRef.name"), "");
-    assert_has(&out(cluster.kube(&format!("{revert} --keep-going --dry-run")).await), &["WITHOUT"]);
+    assert_has(
+        &success(&cluster.kube(&format!("{revert} --keep-going --dry-run")).await),
+        &["WITHOUT"],
+    );
     run_printed(&mut cluster, &refused).await;
     out(cluster.kube(&revert).await);
     assert_eq!(cluster.field("deploy/web", "..configMapKeyRef.name"), "old");
@@ -313,7 +316,8 @@ async fn what_is_refused_or_replaced_is_mended_by_the_printed_command() {
     let of_type =
         failure(&cluster.undelete("nodes,cm --since 1h --exclude cm/second --wait 1s").await);
     assert_has(&of_type, &["restored   configmap default/first", "undelete node/w2 --revision"]);
-    assert_has(&out(cluster.undelete("--since 1h --wait 1s").await), &["undelete node/w2"]);
+    assert_has(&failure(&cluster.undelete("--since 1h --wait 1s").await), &["undelete node/w2"]);
+    out(cluster.undelete("--since 1h --exclude nodes --wait 1s").await);
     assert_has(&out(cluster.undelete("node/w2 --wait 1s").await), &["since node w3 has it"]);
     assert_eq!(cluster.field("node/w2", ".spec.podCIDR"), "");
 }
@@ -444,12 +448,15 @@ async fn nothing_starts_before_its_limits_or_runs_a_second_time() {
     let line = format!("ns/ops --revision {}", cluster.stored().await);
     cluster.kubectl("delete ns/ops");
 
-    let plan = out(cluster.undelete(&format!("{line} --dry-run")).await);
+    let plan = failure(&cluster.undelete(&format!("{line} --dry-run")).await);
     let stop = "Stop the operator first: deployment default/outside may write that status; its field manager was \"migrator\"";
     assert_has(&plan, &[stop, "skip       pod ops/once: it would run again"]);
-    cluster.kubectl("scale deploy/outside --replicas 0");
+    let scale = "scale deployment/outside -n default --replicas 0";
+    assert_has(&failure(&cluster.undelete(&line).await), &[scale, "nothing was changed"]);
+    out(cluster.undelete(&format!("{line} --dry-run --keep-going")).await);
+    cluster.kubectl(scale);
     cluster.becomes("deploy/outside", ".status.replicas", "").await;
-    let plan = out(cluster.undelete(&format!("{line} --dry-run")).await);
+    let plan = success(&cluster.undelete(&format!("{line} --dry-run")).await);
     assert!(!plan.contains("Stop the operator"), "{plan}");
 
     let move_webhook = async |cluster: &Cluster<'_>| {

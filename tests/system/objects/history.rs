@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::daemon::logged::delete;
-use crate::daemon::recorded::{Damage, Recorded, between_ms, json as printed_json, warnings};
+use crate::daemon::recorded::{Damage, Recorded, between_ms, json as printed_json};
 use crate::daemon::running::configure;
 use holdfast_api::etcdserverpb::request_op::Request;
 use holdfast_peers::any_etcd;
@@ -158,7 +158,7 @@ async fn what_went_in_a_gap_is_found_by_comparing_its_ends() {
         ),
     ];
     assert_eq!(deletions(&site).await, expected);
-    assert_has(&warnings(&on_vault(&site, "kube deleted").await), &["only snapshots for 1 period"]);
+    assert_has(&success(&on_vault(&site, "kube deleted").await), &["only snapshots for 1 period"]);
 }
 
 #[tokio::test]
@@ -203,14 +203,14 @@ async fn deletions_are_followed_across_a_restore() {
         assert_eq!(deletions(&site).await, expected, "{bump}");
         // Without a log, the old history may have gone on after its last snapshot.
         let lacking = format!("1 period up to revision {},", end + 1);
-        assert_has(&warnings(&on_vault(&site, "kube deleted").await), &[&lacking]);
+        assert_has(&success(&on_vault(&site, "kube deleted").await), &[&lacking]);
         let log = out(on_vault(&site, "kube log cm/lost -n d").await);
         assert_has(&log, &["before the cluster's history was replaced:"]);
         let line = "kube get cm -A --before-delete /registry/configmaps/b/undone";
-        assert_has(&warnings(&on_vault(&site, line).await), &["history was replaced"]);
+        assert_has(&messages(&on_vault(&site, line).await), &["history was replaced"]);
         let same_number = on_vault(&site, &format!("kube get cm -A --revision {}", fork + 1)).await;
         let warning = if bump.is_empty() { "earlier history" } else { "has another revision" };
-        assert_has(&warnings(&same_number), &[warning]);
+        assert_has(&messages(&same_number), &[warning]);
     }
 }
 
@@ -233,7 +233,7 @@ async fn the_command_for_a_lost_object_means_the_history_that_had_it() {
         let line = format!("kube get {words} -o jsonpath={{.metadata.uid}}");
         let answer = on_vault(&site, &line).await;
         let advice = format!("or add {}", &printed[same_number.len() + 1..]);
-        assert_eq!(warnings(&answer).contains(&advice), uid == "new", "{}", messages(&answer));
+        assert_eq!(messages(&answer).contains(&advice), uid == "new", "{}", messages(&answer));
         assert_eq!(out(answer).trim(), uid, "{line}");
     }
 }
@@ -311,6 +311,13 @@ async fn logs_and_diffs_hide_secrets_and_control_characters() {
         &["+  password: bmV3"],
     );
     assert_eq!(out(on_vault(&log.site, &format!("{diff}x")).await), "");
+    let listed = on_vault(&log.site, &format!("{diff} -o json")).await.out;
+    assert!(!listed.contains("bmV3"), "{listed}");
+    let listed = serde_json::from_str::<Value>(&listed).unwrap();
+    assert!(
+        listed["kind"] == "differences" && listed["objects"][1]["change"] == "changed",
+        "{listed}"
+    );
     let mistyped = failure(&on_vault(&log.site, &format!("{diff} secret/logon")).await);
     assert_has(&mistyped, &["secret shop/logon existed at neither moment"]);
     let unknown = failure(&on_vault(&log.site, "kube get dbs.v1.example.com -n shop").await);

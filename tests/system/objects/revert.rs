@@ -9,6 +9,7 @@ use holdfast_kube::client::{Client, Kubeconfig};
 use holdfast_kube::layout::Place;
 use holdfast_kube::resources::Resources;
 use holdfast_kube::revert::{Live, RevertError};
+use holdfast_policies::outcome::Outcome;
 
 fn system_namespace(uid: &str) -> Request {
     let metadata = json!({"name": "kube-system", "uid": uid});
@@ -129,7 +130,7 @@ async fn check_rollout(cluster: &mut Cluster<'_>) {
     // Nobody manages the replicas, so this leaves the same trace as the autoscaler would.
     cluster.kubectl("autoscale -n shop deploy/api --max 3");
     cluster.kubectl("scale -n shop deploy/api --replicas 2");
-    let plan = out(cluster.revert("deploy/api --dry-run --wait 2m").await);
+    let plan = success(&cluster.revert("deploy/api --dry-run --wait 2m").await);
     assert_has(&plan, &["by kubectl-set", "+      - image: good", "spec.replicas keeps its"]);
     assert!(!plan.contains("-    deployment.kubernetes.io/revision"), "{plan}");
     failure(&cluster.revert("deploy/api").await);
@@ -209,7 +210,8 @@ async fn check_rivals(cluster: &Cluster<'_>) {
         .unwrap();
     let revert = live.plan(old).await.unwrap();
     set("meanwhile");
-    assert!(matches!(revert.write().await, Err(RevertError::Changed)));
+    let permit = Outcome::new(false).permit().unwrap();
+    assert!(matches!(revert.write(&permit).await, Err(RevertError::Changed)));
     assert_eq!(cluster.get("cm/flags -n shop")["data"]["level"], "meanwhile");
 }
 
@@ -222,4 +224,13 @@ async fn edits_are_undone_beside_real_controllers() {
     check_rollout(&mut cluster).await;
     check_other_kinds(&mut cluster).await;
     check_rivals(&cluster).await;
+
+    let revision = cluster.stored().await;
+    cluster.agent.signal("STOP");
+    cluster.patch("cm/flags", &json!({"data": {"level": "unsaved"}}));
+    for options in ["-y", "--dry-run"] {
+        let line = format!("cm/flags --revision {revision} --wait 0s {options}");
+        assert_has(&failure(&cluster.revert(&line).await), &["Run `holdfast backup`"]);
+    }
+    assert_eq!(cluster.get("cm/flags -n shop")["data"]["level"], "unsaved");
 }

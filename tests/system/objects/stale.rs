@@ -83,7 +83,10 @@ async fn no_workload_starts_on_a_claim_that_the_plan_has_not_seen() {
     let refused = failure(&cluster.kube(&format!("{revert} --keep-going")).await);
     assert_has(&refused, &["--lost-volumes empty"]);
     assert_eq!(cluster.field("sts/stopped", ".spec.replicas"), "0");
-    assert_has(&out(cluster.kube(&format!("{revert} --lost-volumes empty")).await), &["WITHOUT"]);
+    assert_has(
+        &success(&cluster.kube(&format!("{revert} --lost-volumes empty")).await),
+        &["WITHOUT"],
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

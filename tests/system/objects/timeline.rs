@@ -12,6 +12,13 @@ use holdfast_tests::objects::Random;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+/// The JSON of a list that must say that a gap in the log may hide changes.
+async fn listed_with_gap(site: &Site, line: &str) -> Value {
+    let output = on_vault(site, &format!("{line} -o json")).await;
+    assert_has(&failure(&output), &["WARNING: ", "(exit code 3)"]);
+    serde_json::from_str(&output.out).unwrap()
+}
+
 /// One life of a namespace, in revisions.
 struct Life {
     name: String,
@@ -77,7 +84,7 @@ async fn generated_deletions_are_found_where_they_began_or_before_their_gap() {
             }
         }
         assert!(expected.values().any(|(is_unseen, ..)| *is_unseen), "seed {seed} tests no gap");
-        for entry in printed_json(&log.site, "kube deleted").await.as_array().unwrap() {
+        for entry in listed_with_gap(&log.site, "kube deleted").await.as_array().unwrap() {
             let (name, revision) = (
                 entry["deleted"][0]["name"].as_str().unwrap(),
                 entry["revision"].as_i64().unwrap(),
@@ -306,6 +313,7 @@ async fn a_period_is_not_called_whole_without_what_returns_only_by_name() {
     assert_has(&alone, &["secret n/ca", "only by name"]);
 
     timed.at(300, [secret("own", json!({}))]).await;
+    assert_eq!(timed.plan(&period).await["kind"], "shortfall");
     assert_eq!(timed.plan(&period).await["ok"], false);
     assert_eq!(timed.plan(&format!("{period} --exclude secret/ca")).await["ok"], true);
 }
@@ -367,22 +375,22 @@ async fn a_namespace_that_a_sync_has_created_again_still_shows_its_losses() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs kube-apiserver"]
-async fn an_overwrite_warns_of_content_that_the_backup_lacks() {
+async fn an_overwrite_refuses_content_that_the_backup_lacks() {
     let site = Site::on_disk();
     let mut cluster = Cluster::empty(&site).await;
     cluster.kubectl("create cm a --from-literal v=first");
     let (first, config) = (cluster.stored().await, cluster.api.kubeconfig());
     let line = format!(
-        "undelete cm/a --revision {first} --overwrite --dry-run --kubeconfig {}",
+        "undelete cm/a --revision {first} --overwrite --dry-run --wait 1s --kubeconfig {}",
         config.display()
     );
     cluster.kubectl(r#"patch cm a -p {"data":{"v":"stored"}}"#);
     cluster.stored().await;
-    assert!(!out(cluster.kube(&line).await).contains("lacks the present version"));
+    assert!(!success(&cluster.kube(&line).await).contains("lacks the present version"));
     cluster.agent.signal("TERM");
     cluster.agent.ended().await;
     cluster.kubectl(r#"patch cm a -p {"data":{"v":"unsaved"}}"#);
-    assert_has(&out(cluster.kube(&line).await), &["lacks the present version"]);
+    assert_has(&failure(&cluster.kube(&line).await), &["lacks the present version"]);
 }
 
 #[tokio::test]
@@ -419,7 +427,7 @@ async fn plain_keys_are_listed_by_what_they_share_and_expiries_are_left_out() {
         let command = command.split_once(" --only-missing").map(|(a, b)| a.to_owned() + b).unwrap();
         format!("{}: {command}", entry["summary"].as_str().unwrap())
     };
-    let listed = printed_json(site, "deleted").await;
+    let listed = listed_with_gap(site, "deleted").await;
     let expected = [
         format!(
             "2 keys that begin with /gate/routes/: holdfast revert /gate/routes/ --prefix --revision {}",
@@ -438,7 +446,11 @@ async fn plain_keys_are_listed_by_what_they_share_and_expiries_are_left_out() {
     let short = on_vault(site, "deleted /db/").await;
     assert_has(&messages(&short), &["Not shown: 1 key with a lease"]);
     assert_has(&warnings(&short), &["only snapshots for 1 period"]);
-    assert_has(&out(on_vault(site, "deleted /db/ --all").await), &["/db/leader"]);
+    assert_has(&on_vault(site, "deleted /db/ --all").await.out, &["/db/leader"]);
+    assert_eq!(listed_with_gap(site, "log /db/config").await[0]["change"], "delete");
+    // The gap is older than all that this asks for.
+    timed.log.write([put("/db/config", "", 0)]).await;
+    out(on_vault(&timed.log.site, "log /db/config --limit 1").await);
 }
 
 /// A time after all writes so far, and before all later ones.
@@ -449,7 +461,7 @@ async fn now(cluster: &mut Cluster<'_>) -> jiff::Timestamp {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs kube-apiserver"]
-async fn a_period_returns_each_object_as_it_was_before_its_first_deletion_in_it() {
+async fn a_period_returns_each_object_as_it_was_but_does_not_choose_between_two_contents() {
     let site = Site::on_disk();
     let mut cluster = Cluster::empty(&site).await;
     let run = |cluster: &Cluster<'_>, lines: &str| {
@@ -472,7 +484,7 @@ async fn a_period_returns_each_object_as_it_was_before_its_first_deletion_in_it(
     );
     run(
         &cluster,
-        "create cm twice; delete cm twice; annotate cm edited v=edited; delete cm edited",
+        "create cm twice --from-literal a=b; delete cm twice; annotate cm edited v=edited; delete cm edited",
     );
     run(&cluster, "annotate cm inside -n team v=inside; delete ns team; delete pv disk");
     let until = now(&mut cluster).await;
@@ -484,7 +496,13 @@ async fn a_period_returns_each_object_as_it_was_before_its_first_deletion_in_it(
     let blocked = failure(&cluster.undelete(&format!("{period} --dry-run")).await);
     assert_has(&blocked, &["BLOCKED    persistentvolume disk: its reclaim policy has probably"]);
     let period = format!("{period} --exclude pv");
-    let report = out(cluster.undelete(&format!("{period} --wait 1s")).await);
+    let refused = failure(&cluster.undelete(&format!("{period} --wait 1s")).await);
+    let way_on = "--exclude configmap/default/twice";
+    assert_has(&refused, &["default/twice was deleted twice", way_on, "nothing was changed"]);
+    let report = success(&cluster.undelete(&format!("{period} {way_on} --wait 1s")).await);
+    let first =
+        refused.split("and `holdfast kube undelete ").nth(1).unwrap().split(" --from").next();
+    out(cluster.undelete(&format!("{} --wait 1s", first.unwrap())).await);
     assert_has(
         &report,
         &[

@@ -315,15 +315,15 @@ async fn replaced_deployment(cluster: &mut Cluster<'_>) {
 async fn deletion_after_the_backup(mut cluster: Cluster<'_>) {
     cluster.kubectl("delete cm a -n kube-public");
     let revision = cluster.stored().await;
-    let line = cluster.line(&cluster.undelete_line("cm --all -n kube-public"));
+    let line = cluster.line(&cluster.undelete_line("cm --all -n kube-public --wait 1s"));
     drop(cluster.agent);
     run(&mut cluster.api.kubectl(&words("delete cm b -n kube-public")));
     let refused = failure(&on_vault(cluster.site, &line).await);
     assert_has(&refused, &["configmap kube-public/b is missing too"]);
     let named =
-        out(on_vault(cluster.site, &(line.replace("cm --all", "cm/b") + " --dry-run")).await);
-    assert_has(&named, &["WARNING: the backup does not have this deletion"]);
-    out(on_vault(cluster.site, &format!("{line} --revision {revision} --wait 1s")).await);
+        failure(&on_vault(cluster.site, &(line.replace("cm --all", "cm/b") + " --dry-run")).await);
+    assert_has(&named, &["WARNING: the revision log ends at", "does not have this deletion"]);
+    out(on_vault(cluster.site, &format!("{line} --revision {revision}")).await);
     run(&mut cluster.api.kubectl(&words("get cm b -n kube-public")));
 }
 
@@ -401,7 +401,7 @@ async fn what_belongs_to_an_object_without_an_owner_comes_back_with_it() {
         cluster.kubectl(&format!("delete -n shop {part} {whole}"));
         let (line, lost) =
             (format!("{whole} -n shop --wait 1s"), ["a part of the chosen objects, was deleted"]);
-        assert_has(&out(cluster.undelete(&line).await), &lost);
+        assert_has(&failure(&cluster.undelete(&line).await), &["restored ", lost[0]]);
         assert_has(&failure(&cluster.undelete(&line).await), &lost);
         out(cluster.undelete(&format!("{part} -n shop --wait 1s")).await);
     }
@@ -467,21 +467,21 @@ async fn deletions_in_a_gap_and_before_a_restore_come_back() {
     let (api, agent) = (start_api_server(&site, &etcd, &pki), active(&site).await);
     let mut cluster = Cluster { api, agent, site: &site, etcd, pki };
 
-    assert_has(&out(cluster.kube("deleted --objects").await), &["endpoints default/manual"]);
-    let shell = out(cluster.undelete("ns/team --dry-run").await);
-    assert_has(&shell, &["create     configmap team/kept"]);
-    let both = cluster.undelete("cm/a cm/b --wait 1s").await;
-    assert_has(&out(both), &["before the cluster's history was replaced"]);
+    assert_has(&failure(&cluster.kube("deleted --objects").await), &["endpoints default/manual"]);
+    let shell = failure(&cluster.undelete("ns/team --dry-run").await);
+    assert_has(&shell, &["create     configmap team/kept", "name the objects with --revision"]);
+    let both = cluster.undelete("cm/a cm/b --wait 1s --accept-partial").await;
+    assert_has(&failure(&both), &["before the cluster's history was replaced"]);
     assert_eq!(cluster.kubectl("get cm -l late=yes -o name"), "configmap/b\n");
 
     let unseen = failure(&cluster.undelete("cm --all -n gap").await);
     assert_has(&unseen, &["the backup has no deletion of configmap gap/x"]);
     let revision = unseen.split("Add --revision ").nth(1).unwrap().split(' ').next().unwrap();
     let line = format!("cm --all -n gap --revision {revision} --wait 1s");
-    assert_has(&out(cluster.undelete(&line).await), &["a gap in the log follows this state"]);
+    assert_has(&success(&cluster.undelete(&line).await), &["a gap in the log follows this state"]);
     cluster.kubectl("get cm x -n gap");
 
-    let both = cluster.undelete("ns/half ns/default --dry-run").await.out;
+    let both = failure(&cluster.undelete("ns/half ns/default --dry-run").await);
     assert_has(
         &both,
         &["create     configmap half/z", "a part of the chosen objects, was deleted"],
@@ -490,7 +490,8 @@ async fn deletions_in_a_gap_and_before_a_restore_come_back() {
 
     // As an earlier run leaves it.
     cluster.kubectl("create ns half --field-manager holdfast-undelete");
-    assert_has(&out(cluster.undelete("ns/half --wait 1s").await), &["restored   configmap half/z"]);
+    let accepted = cluster.undelete("ns/half --wait 1s --accept-partial").await;
+    assert_has(&failure(&accepted), &["restored   configmap half/z"]);
 
     cluster.kubectl("create cm new");
     cluster.kubectl("delete cm new");
@@ -625,7 +626,7 @@ async fn a_stateful_set_never_comes_back_on_other_volumes_unnoticed() {
     cluster.kubectl("delete pvc/data-idle-0");
     cluster.kubectl("delete sts/idle --cascade=foreground");
     cluster.kubectl("delete pvc/data-idle-1");
-    let idle = out(cluster.undelete("sts/idle --dry-run").await);
+    let idle = failure(&cluster.undelete("sts/idle --dry-run").await);
     assert_has(
         &idle,
         &[
@@ -663,28 +664,31 @@ async fn each_of_several_objects_comes_back_with_what_it_had_at_its_own_deletion
     cluster.kubectl("delete deploy/blog");
     run(&mut cluster.api.client("helm", &words("uninstall blog")));
     let plan = cluster.undelete("--helm-release blog --dry-run").await;
-    assert_has(&plan.out, &["(1 from what you chose)", "such as deployment default/blog"]);
+    assert_has(&everything(&plan), &["(1 from what you chose)", "such as deployment default/blog"]);
 
     for line in ["create ns stays", "create cm a -n stays", "create ns goes", "delete ns goes"] {
         cluster.kubectl(line);
     }
     cluster.kubectl("annotate cm a -n stays v=2");
     cluster.kubectl("delete cm a -n stays");
-    let both = out(cluster.undelete("ns/goes ns/stays --wait 1s").await);
+    let both = failure(&cluster.undelete("ns/goes ns/stays --wait 1s").await);
     assert_has(&both, &["configmap stays/a, a part of the chosen objects, was deleted"]);
     assert!(!both.contains("had been deleted and created again before"), "{both}");
     cluster.kubectl("delete ns goes");
     let copy = ["namespace goes had been deleted and created again before"];
-    assert_has(&cluster.undelete("ns/goes --dry-run").await.out, &copy);
+    assert_has(&everything(&cluster.undelete("ns/goes --dry-run").await), &copy);
 
     // What the backup has not seen going returns from its newest state.
     cluster.kubectl("delete cm first");
     cluster.kubectl(r#"patch cm/changed -p {"data":{"v":"4"}}"#);
     cluster.stored().await;
-    let line = cluster.line(&cluster.undelete_line("cm/first cm/owner --wait 1s"));
+    let line = cluster.line(&cluster.undelete_line("cm/first cm/owner --wait 1s --accept-partial"));
     drop(cluster.agent);
     run(&mut cluster.api.kubectl(&words("delete cm owner --cascade=foreground")));
-    assert_has(&out(on_vault(&site, &line).await), &["the backup does not have this deletion"]);
+    assert_has(
+        &failure(&on_vault(&site, &line).await),
+        &["the backup does not have this deletion"],
+    );
     assert_eq!(run(&mut cluster.api.kubectl(&words("get cm changed -o jsonpath={..v}"))), "4");
 }
 
@@ -744,13 +748,13 @@ async fn what_was_deleted_from_a_namespace_or_a_definition_is_not_overlooked() {
     );
     out(cluster.undelete("crd/databases.example.com --wait 1s").await);
     let whole = cluster.undelete("ns/shop --dry-run").await;
-    assert!(!out(whole).contains("a part of the chosen objects, was deleted"));
+    assert!(!success(&whole).contains("a part of the chosen objects, was deleted"));
 
     cluster.patch("cm/settings", &json!({"metadata": {"finalizers": ["example.com/slow"]}}));
     cluster.kubectl("delete cm/settings -n shop --wait=false");
     let line = format!("cm --all -n shop --dry-run --revision {}", cluster.stored().await);
     assert_has(
-        &out(cluster.undelete(&line).await),
+        &failure(&cluster.undelete(&line).await),
         &["need an earlier one: 1, such as configmap shop/settings"],
     );
     cluster.patch("cm/settings", &json!({"metadata": {"finalizers": null}}));
@@ -783,7 +787,7 @@ async fn emptied_after_its_return(cluster: &mut Cluster<'_>) {
     assert!(!alone.contains("--revision"), "{alone}");
 
     let both = "ns/default ns/beside --wait 1s";
-    out(cluster.undelete(both).await);
+    assert_has(&failure(&cluster.undelete(both).await), &["restored   namespace beside"]);
     assert_has(
         &failure(&cluster.undelete(both).await),
         &["default/blog, a part of the chosen objects, was deleted"],
@@ -800,7 +804,7 @@ async fn shell_beside_another_namespace(cluster: &mut Cluster<'_>) {
     let both = out(cluster.undelete("ns/shell ns/x --dry-run").await);
     assert_has(&both, &["create     configmap shell/a", "keep       namespace x"]);
     cluster.kubectl("delete ns x");
-    let mixed = cluster.undelete("ns/shell ns/x --dry-run").await.out;
+    let mixed = failure(&cluster.undelete("ns/shell ns/x --dry-run").await);
     assert_has(&mixed, &["configmap shell/a, a part of the chosen objects, was deleted"]);
 }
 
@@ -939,10 +943,10 @@ async fn a_damaged_part_of_the_log_is_named_wherever_it_may_hide_a_write() {
     }
     // The log cannot be followed beyond the damage, whatever that part had.
     let beside = cluster.undelete("cm/beside --dry-run").await;
-    assert_has(&beside.out, &["it may lack what was changed"]);
-    assert_has(&out(beside), &["create     configmap default/beside", "may be missing: "]);
+    assert_has(&failure(&beside), &["it may lack what was changed"]);
+    assert_has(&failure(&beside), &["create     configmap default/beside", "may be missing: "]);
     assert_has(&failure(&cluster.kube("log cm/only").await), &["changes may be missing: "]);
     drop(damaged);
-    let sound = out(cluster.undelete("cm/twice cm/late --dry-run").await);
+    let sound = success(&cluster.undelete("cm/twice cm/late --dry-run").await);
     assert!(!sound.contains("may be missing"), "{sound}");
 }

@@ -41,6 +41,7 @@ async fn prefix_returns_within_low_limits_and_the_undo_outlasts_a_compaction() {
 
         let line = format!("/a/ --prefix --revision {then} --prune");
         scene.revert(&line).await.has(1, &["lacks 2 values", "/a/07", "Run `holdfast backup`"]);
+        scene.revert(&format!("{line} --dry-run")).await.has(1, &["lacks 2 values"]);
         scene.site.back_up().await;
         let listed = ["+ /a/29\n", "+ /a/\\xff\\x00\n", "~ /a/07\n", "- /a/new\n", "! /a/gone "];
         scene.revert(&format!("{line} --dry-run")).await.has(0, &listed);
@@ -165,6 +166,7 @@ async fn only_what_was_named_and_confirmed_is_written() {
     let report = |out: &str| serde_json::from_str::<Value>(out).unwrap();
     let refused = report(&scene.revert(&line).await.has(1, &[]).out);
     assert!(refused["ok"] == false && refused["error"].to_string().contains("lacks"), "{refused}");
+    assert!(refused["kind"] == "refused" && refused["keys"][0]["key"] == "/c/a", "{refused}");
     scene.site.back_up().await;
     let done = report(&scene.revert(&line).await.has(0, &[]).out);
     let keys = json!([
@@ -205,7 +207,7 @@ async fn the_end_of_a_lease_is_not_the_deletion_that_a_prefix_goes_back_to() {
     write(client, [delete("/s/config")]).await;
     scene.revert("/s/ --prefix --before-delete").await.has(1, &["not know yet that /s/config"]);
     scene.revert(&format!("/s/ --revision {revision}")).await.has(0, &["only the key /s/ itself"]);
-    scene.revert("/t/ --prefix --before-delete").await.has(0, &["lacks their last values"]);
+    scene.revert("/t/ --prefix --before-delete").await.has(1, &["lacks their last values"]);
 }
 
 #[tokio::test]
@@ -218,12 +220,19 @@ async fn the_command_that_deleted_prints_replaces_no_key_that_exists_again() {
     scene.site.back_up().await;
     let listed = scene.run("holdfast deleted").await.has(0, &["2 keys that begin with /pg/"]);
     let done = scene.confirmed(listed.out.lines().last().unwrap()).await;
-    let done = done.has(0, &["except for 1 key with another value"]);
-    scene.confirmed(done.resume()).await.has(0, &["1 unchanged"]);
+    let done = done.has(1, &["1 key of 1", "another value for 1 deleted key"]);
+    scene.confirmed(done.resume()).await.has(1, &["1 unchanged"]);
     let values = scene.keys("/pg/").await.into_values().map(|(value, _)| value);
     assert_eq!(Vec::from_iter(values), [b"old", b"new"]);
     let line = "/pg/initialize --before-delete --only-missing";
     scene.revert(line).await.has(1, &["changes no key that exists"]);
+
+    // A key that was only changed is not missing.
+    let then = write(client, [put("/pg/gone", "", 0)]).await;
+    write(client, [put("/pg/config", "edited", 0), delete("/pg/gone")]).await;
+    scene.site.back_up().await;
+    let line = format!("/pg/ --prefix --only-missing --revision {then}");
+    scene.revert(&line).await.has(0, &["except for 1 key with another value"]);
 }
 
 #[tokio::test]

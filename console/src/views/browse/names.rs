@@ -107,7 +107,8 @@ async fn deleted(request: &Request<'_>) -> anyhow::Result<Arc<Index>> {
         let points = Points::find(chain).await?;
         let past = Past::new(chain, &points, None);
         let keys = past.deleted_keys(&Wanted::Matching(Arc::new(lasts)), MAX_DELETED).await?;
-        let reasons = past.gaps(Period::ALWAYS).into_iter().chain(past.damage());
+        let gaps = past.gaps(Period::ALWAYS);
+        let reasons = gaps.iter().map(|gap| gap.text().to_owned()).chain(past.damage());
         let warnings = reasons.map(|reason| format!("The search may lack deleted names: {reason}"));
         Ok(Index { keys, warnings: warnings.collect() })
     };

@@ -6,6 +6,7 @@ use std::collections::{BTreeSet, HashSet};
 use holdfast_kube::deletions::{Deletion, Fate, Mark, Timeline, Trace, group};
 use holdfast_kube::layout::CLAIMS;
 use holdfast_kube::print::title;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::objects::deleted::{self as objects, Filter, Listing};
 use holdfast_restore::past::{Past, Window};
 use holdfast_restore::revert::deleted as keys;
@@ -86,8 +87,9 @@ impl Entries {
     ) -> usize {
         let flags = [&request.opened.flags[..], &request.console.settings.kube_flags].concat();
         let deletions = group(timeline.traces());
-        let Listing { shown, routine, mut runs, warnings } =
-            Listing::new(past, timeline, &deletions, filter);
+        let outcome = Outcome::new(false);
+        let Listing { shown, routine, mut runs } =
+            outcome.take(Listing::new(past, timeline, &deletions, filter));
         // The command for a run names times.
         runs.retain(|_| Origin::of(past.chain) == Origin::Vault);
         for &deletion in shown.iter().rev().take(MAX_ENTRIES) {
@@ -109,7 +111,7 @@ impl Entries {
         }
         self.hidden
             .extend((routine > 0).then(|| text::count(routine, "deletion") + " by controllers"));
-        self.warnings.extend(warnings);
+        self.warnings.extend(outcome.caveats().iter().map(|caveat| caveat.text().to_owned()));
         shown.len()
     }
 
@@ -130,7 +132,7 @@ impl Entries {
             self.shown.push(Entry { summary, ..Entry::new(request, past, deletion, undo) });
         }
         self.hidden.extend((leased > 0).then(|| text::count(leased, "key") + " with a lease"));
-        self.warnings.extend(past.damage());
+        self.warnings.extend(past.caveats().iter().map(|caveat| caveat.text().to_owned()));
         shown.len()
     }
 

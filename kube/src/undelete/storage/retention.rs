@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use futures::StreamExt;
+use holdfast_policies::outcome::{Caveat, Kind, Permit};
 use serde_json::json;
 
 use super::snapshots::{self, CONTENTS, SNAPSHOTS};
@@ -19,7 +20,7 @@ use crate::undelete::execute::{Setback, repeated};
 use crate::undelete::live::{Live, Lookup};
 use crate::undelete::plan::{Action, Plan};
 use crate::undelete::planner::Planner;
-use crate::undelete::report::{Outcome, Report};
+use crate::undelete::report::{Report, Verdict};
 use crate::undelete::rules::MADE;
 use crate::undelete::{AT_ONCE, workloads};
 
@@ -136,13 +137,16 @@ impl Planner<'_> {
                 continue;
             };
             let Terms { policy_name, data, .. } = terms(&place);
-            self.warnings.push(format!(
-                "{} has the {policy_name} {}, which destroys the {data} once {} is gone, and \
+            self.caveats.push(Caveat::new(
+                Kind::DiskAtRisk,
+                format!(
+                    "{} has the {policy_name} {}, which destroys the {data} once {} is gone, and \
                  Holdfast cannot change that: {obstacle}. Have an administrator run now: {}",
-                title(&place),
-                risk.was,
-                title(&risk.user),
-                command(&place, "Retain")
+                    title(&place),
+                    risk.was,
+                    title(&risk.user),
+                    command(&place, "Retain")
+                ),
             ));
         }
     }
@@ -177,9 +181,12 @@ impl Planner<'_> {
             for folder in [CLAIMS, SNAPSHOTS] {
                 match live.list(folder, &namespace.name, "") {
                     Ok(all) => storage.extend(all.iter().filter_map(storage_of)),
-                    Err(why) => self.warnings.push(format!(
-                        "disks that are newer than the backup may go with {}: {why}",
-                        title(namespace)
+                    Err(why) => self.caveats.push(Caveat::new(
+                        Kind::DiskAtRisk,
+                        format!(
+                            "disks that are newer than the backup may go with {}: {why}",
+                            title(namespace)
+                        ),
                     )),
                 }
             }
@@ -217,7 +224,7 @@ impl Plan<'_> {
 
     /// Saves those, and does nothing else.
     #[doc(hidden)]
-    pub async fn retain(&self, tell: &dyn Fn(&str)) -> Report {
+    pub async fn retain(&self, _: &Permit, tell: &dyn Fn(&str)) -> Report {
         let each = self.risks.iter().map(async |Risk { place, was, .. }| {
             let Terms { policy, policy_name, .. } = terms(place);
             let path = path_of(self.context.state, place) + "?fieldManager=holdfast";
@@ -230,19 +237,19 @@ impl Plan<'_> {
                     Err(error) => Err(error.into()),
                 }
             });
-            let outcome = match set.await {
+            let verdict = match set.await {
                 Ok(()) => {
                     tell(&format!("{} has the {policy_name} Retain now.", title(place)));
                     let back = command(place, was);
-                    Outcome::Retained(format!("to set it back once it is bound again: {back}"))
+                    Verdict::Retained(format!("to set it back once it is bound again: {back}"))
                 }
                 Err(setback) => {
                     let reason = format!("it was not set to Retain: {}", setback.reason());
-                    tell(&format!("WARNING: {}: {reason}", title(place)));
-                    Outcome::Failed(reason)
+                    tell(&format!("FAILED: {}: {reason}", title(place)));
+                    Verdict::Failed(reason)
                 }
             };
-            (place.clone(), outcome, Vec::new())
+            (place.clone(), verdict, Vec::new())
         });
         let objects = futures::stream::iter(each).buffered(AT_ONCE).collect().await;
         Report { objects, is_verbose: self.context.options.is_verbose }

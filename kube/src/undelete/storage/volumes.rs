@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_policies::outcome::{Caveat, Kind};
 use serde_json::{Value, json};
 
 use crate::Object;
@@ -283,7 +284,8 @@ impl Planner<'_> {
             );
             let step = &mut self.steps[at];
             if is_bound || self.context.accepts_empty_volumes() {
-                self.warnings.push(format!("{}: {text}", title(&step.place)));
+                let text = format!("{}: {text}", title(&step.place));
+                self.caveats.push(Caveat::new(Kind::OtherDeletions, text));
             } else if step.is_missing() {
                 step.action = Action::Blocked(format!("{text}, and {EMPTY}"));
             } else {

@@ -11,9 +11,10 @@ use futures::future::RemoteHandle;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use holdfast_core::record::KeyValue;
+use holdfast_policies::outcome::{Caveat, Kind};
 use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::format::{OpenedLog, OwnedRecord, Record};
-use holdfast_vault::log::{KeyFilter, Writes};
+use holdfast_vault::log::{KeyFilter, Obstacle, Writes};
 use holdfast_vault::proto::{CatalogueEntry, LogLease};
 use holdfast_vault::restorable::{RecoveryPoint, Restorable, Span};
 use holdfast_vault::snapshot::view::SnapshotView;
@@ -53,14 +54,10 @@ pub struct KeyChange {
 }
 
 /// Revisions whose changes may be missing.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unknown {
-    /// The lowest.
-    pub first: i64,
-    /// The highest.
-    pub last: i64,
-    /// Their history.
-    pub lineage: Vec<u8>,
+struct Unknown<'a> {
+    first: i64,
+    /// The snapshot that follows them.
+    next: &'a CatalogueEntry,
 }
 
 /// Reads the changes.
@@ -76,7 +73,7 @@ pub struct KeyHistory<'a> {
     goal: Option<RecoveryPoint>,
     /// What was read and not returned yet, oldest first.
     changes: Vec<KeyChange>,
-    unknown: Vec<Unknown>,
+    unknown: Vec<Unknown<'a>>,
     obstacles: Vec<String>,
 }
 
@@ -199,18 +196,29 @@ impl<'a> KeyHistory<'a> {
         self
     }
 
-    /// The ranges so far, newest first.
-    pub fn unknown(&self) -> &[Unknown] {
-        &self.unknown
+    /// A sentence about the revisions so far that the vault lacks.
+    pub fn gap_note(&self) -> Option<String> {
+        self.unknown.first().map(Unknown::note)
     }
 
-    /// A sentence about those ranges.
-    pub fn gap_note(&self) -> Option<String> {
-        let last = self.unknown.first()?.last;
-        Some(format!(
-            "Changes up to revision {last} may be missing: the vault has only snapshots of that \
-             time."
-        ))
+    /// What a list of the changes from `since_ms` on may lack. `last` is the oldest change in it, if
+    /// the caller has wanted no more.
+    pub fn caveats(&self, since_ms: i64, last: Option<&KeyChange>) -> Vec<Caveat> {
+        let is_listed = |gap: &&Unknown<'_>| {
+            let is_older = |last: &KeyChange| {
+                last.lineage == gap.next.lineage_id && last.entry.mod_revision > gap.last()
+            };
+            gap.next.time_ms >= since_ms && !last.is_some_and(is_older)
+        };
+        let (holes, others): (Vec<_>, Vec<_>) = (self.unknown.iter().filter(is_listed))
+            .partition(|gap| is_in_window(&self.restorable.spans, gap.next));
+        let holes = holes.iter().map(|gap| {
+            format!("the revision log lacks the revisions {} to {}", gap.first, gap.last())
+        });
+        let hidden = self.obstacles.iter().cloned().chain(holes).map(|it| changes_hidden(&it));
+        hidden
+            .chain(others.first().map(|gap| Caveat::new(Kind::SnapshotsOnly, gap.note())))
+            .collect()
     }
 
     /// What was lost or damaged so far, and may have had changes.
@@ -292,6 +300,7 @@ impl<'a> KeyHistory<'a> {
                     self.read_snapshot(entry, after, scan).await?;
                 }
                 Part::Log(span, through, objects) => {
+                    self.check_audit(span);
                     let mut objects = objects.unwrap_or_else(|| self.log_of(span));
                     match objects.next().await {
                         None => continue,
@@ -309,6 +318,16 @@ impl<'a> KeyHistory<'a> {
             }
         }
         Ok(self.changes.pop())
+    }
+
+    fn check_audit(&mut self, Span { base, route }: &Span) {
+        let (head, after) = (self.chain.head(), base.revision);
+        if route.through > after && head.has_failed_audit(&base.lineage_id, after, route.through) {
+            let text = format!("the log after revision {after} did not give etcd's HashKV");
+            if !self.obstacles.contains(&text) {
+                self.obstacles.push(text);
+            }
+        }
     }
 
     fn take(&mut self, span: &Span, through: i64, log: &OpenedLog, records: &[OwnedRecord]) {
@@ -331,13 +350,12 @@ impl<'a> KeyHistory<'a> {
 
     async fn read_snapshot(
         &mut self,
-        entry: &CatalogueEntry,
+        entry: &'a CatalogueEntry,
         reached @ RecoveryPoint { revision: after, time_ms }: RecoveryPoint,
         scan: Option<Scan>,
     ) -> Result<(), BrowseError> {
         if after + 1 < entry.compact_revision {
-            let (first, last) = (after + 1, entry.compact_revision - 1);
-            self.unknown.push(Unknown { first, last, lineage: entry.lineage_id.to_vec() });
+            self.unknown.push(Unknown { first: after + 1, next: entry });
         }
         if let Keys::Exact(key) = &self.wanted.keys {
             let (keys, mut found) = (&self.wanted, Vec::new());
@@ -393,6 +411,40 @@ impl<'a> KeyHistory<'a> {
         tokio::spawn(task);
         handle
     }
+}
+
+impl Unknown<'_> {
+    fn last(&self) -> i64 {
+        self.next.compact_revision - 1
+    }
+
+    fn note(&self) -> String {
+        let last = self.last();
+        format!(
+            "Changes up to revision {last} may be missing: the vault has only snapshots of that \
+             time."
+        )
+    }
+}
+
+/// The caveat for a part of the vault that is lost or damaged.
+pub(crate) fn changes_hidden(part: &str) -> Caveat {
+    Caveat::new(Kind::ChangesHidden, format!("changes may be missing: {part}"))
+}
+
+/// Whether the revision log should lead up to a snapshot. It need not before it was switched on, or
+/// where it has expired.
+pub(crate) fn is_in_window(spans: &[Span], next: &CatalogueEntry) -> bool {
+    let is_before =
+        |span: &&Span| span.base.lineage_id == next.lineage_id && span.base.number < next.number;
+    let verdict = |Span { base, route }: &Span| match route.obstacle {
+        Some(Obstacle::BeginsAfter(_)) => Some(false),
+        Some(_) => Some(true),
+        None => {
+            (route.through > base.revision || route.complete_ms > base.moment_ms()).then_some(true)
+        }
+    };
+    spans.iter().filter(is_before).rev().find_map(verdict).unwrap_or(false)
 }
 
 /// How much of the way from `start` to `end` is after both the revision and the time of `goal`.

@@ -4,10 +4,12 @@
 //! before and after each break are compared.
 
 use holdfast_kube::deletions::{Break, Breaks, GoneIn, Mark, Period, Trace};
+use holdfast_policies::outcome::{Caveat, Kind};
 use holdfast_vault::restorable::{Restorable, Span};
 
 use super::{Past, Wanted, check_count};
 use crate::read::browse::diff::{Change, diff};
+use crate::read::browse::is_in_window;
 use crate::read::point::PointError;
 use crate::support::text;
 
@@ -47,12 +49,33 @@ impl Past<'_> {
         })
     }
 
-    /// Warnings about the writes of a period that the backup lacks.
-    pub fn gaps(&self, period: Period) -> Vec<String> {
-        let gaps = self.gap_warning(|gap| gap.lacks_writes && period.overlaps(gap.from.served));
-        gaps.into_iter()
-            .chain(self.beginning(period.since_ms))
-            .chain(self.broken_warning(period))
+    /// The writes of a period that the backup lacks.
+    pub fn gaps(&self, period: Period) -> Vec<Caveat> {
+        let mut all = self.gap_caveats(|gap| period.overlaps(gap.from.served));
+        all.extend(self.beginning(period.since_ms).map(|it| Caveat::new(Kind::SnapshotsOnly, it)));
+        all.extend(self.broken_warning(period).map(|it| Caveat::new(Kind::ChangesHidden, it)));
+        all
+    }
+
+    /// Whether a break lies where the revision log should have all writes.
+    pub(crate) fn is_hole(&self, gap: &Break) -> bool {
+        let (spans, lineage) = (&self.points.restorable.spans, self.lineage(gap.resumes));
+        let is_next =
+            |span: &&Span| span.base.lineage_id == lineage && span.base.revision == gap.snapshot;
+        let next = spans.iter().find(is_next).filter(|_| gap.cause() == GoneIn::Gap);
+        next.is_some_and(|next| is_in_window(spans, &next.base))
+    }
+
+    /// One caveat for the chosen breaks inside the log's window, and one for the others.
+    fn gap_caveats(&self, is_chosen: impl Fn(&Break) -> bool) -> Vec<Caveat> {
+        let caveat = |(is_hole, kind)| {
+            let is_meant =
+                |gap: &Break| gap.lacks_writes && is_chosen(gap) && self.is_hole(gap) == is_hole;
+            Some(Caveat::new(kind, self.gap_warning(is_meant)?))
+        };
+        [(true, Kind::ChangesHidden), (false, Kind::SnapshotsOnly)]
+            .into_iter()
+            .filter_map(caveat)
             .collect()
     }
 
@@ -76,9 +99,9 @@ impl Past<'_> {
     }
 
     /// Warns of gaps in the log after `deletion`, or of all gaps if it is `None`.
-    pub(crate) fn gaps_after(&self, deletion: Option<&Trace>) -> Vec<String> {
+    pub(crate) fn gaps_after(&self, deletion: Option<&Trace>) -> Vec<Caveat> {
         let Some(Trace { began, .. }) = deletion else { return self.gaps(Period::ALWAYS) };
-        Vec::from_iter(self.gap_warning(|gap| gap.lacks_writes && gap.from >= *began))
+        self.gap_caveats(|gap| gap.from >= *began)
     }
 
     /// One warning for all the chosen breaks; `None` if none is chosen.
@@ -103,7 +126,7 @@ impl Past<'_> {
         let mut inside = self.breaks.all.clone();
         inside.retain(|gap| period.overlaps(gap.from.served));
         if inside.drain(..inside.len().saturating_sub(limit)).len() > 0 {
-            self.note_damage(&[format!("only the last {limit} gaps in the log were looked into")]);
+            self.gap_limit.set(Some(limit));
         }
         for gap in inside {
             traces.extend(self.or_damage(self.keys_deleted_in(gap, wanted).await));
