@@ -9,16 +9,16 @@ use holdfast_agent::log::{last_spooled_revision, upload_spool};
 use holdfast_agent::report::state::AgentState;
 use holdfast_agent::snapshot::import::source_of_member;
 use holdfast_agent::stop::Stop;
-use holdfast_agent::vaults::candidates::{Places, collect};
+use holdfast_agent::vaults::candidates::{Collected, Places, collect};
 use holdfast_agent::vaults::{self, OpenError, VaultPlace, verify::verify};
 use holdfast_core::buckets::SmallBuckets;
 use holdfast_policies::choice::Holder;
-use holdfast_policies::outcome::Noted;
-use holdfast_restore::candidates::{DefaultState, find_default_state};
+use holdfast_policies::outcome::{Caveat, Kind, Noted};
+use holdfast_restore::candidates::{DefaultState, find_default_state, prefer_whole};
 use holdfast_restore::fetch::{FetchError, small_buckets};
 use holdfast_restore::select::{Selected, Selector};
 use holdfast_restore::state::StateReader;
-use holdfast_restore::{point, text};
+use holdfast_restore::{point, text, users};
 use holdfast_vault::format::hex;
 use holdfast_vault::proto::{Claim, Facts, Member};
 use holdfast_vault::snapshot::{Outcome, SnapshotOptions};
@@ -178,6 +178,38 @@ impl Backups {
         })
     }
 
+    async fn collect(
+        &self,
+        settings: &Settings,
+        newest: &DefaultState,
+    ) -> anyhow::Result<Collected> {
+        let (config, vault) = (&settings.agent, &self.vault);
+        let own = VaultPlace::configured(&config.vault, &settings.connect_kms)?;
+        let replicas = own.replicas(&config.vault)?;
+        let places = Places::new(&own, &replicas, REPLICA_TIMEOUT);
+        let spooled = last_spooled_revision(&config.state_directory, vault);
+        collect(vault, &places, async { anyhow::Ok(newest.clone()) }, spooled).await
+    }
+
+    /// The other stores that may have a later state from before this time.
+    pub(crate) async fn newer_before(
+        &self,
+        settings: &Settings,
+        time_ms: i64,
+    ) -> anyhow::Result<Vec<Caveat>> {
+        let Some(newest) = self.newest.as_ref().ok().filter(|it| it.time_ms < time_ms) else {
+            return Ok(Vec::new());
+        };
+        let collected = self.collect(settings, newest).await?;
+        let newer = collected.objections().into_iter();
+        let newer =
+            newer.filter(|it| !matches!(it.holder, Holder::Vault | Holder::IncompleteSnapshot));
+        let newer = newer.map(|it| Caveat::new(Kind::NewerElsewhere, &it.text));
+        let unread =
+            collected.unreachable().map(|it| Caveat::new(Kind::ReplicaUnreadable, &it.text));
+        Ok(newer.chain(unread).collect())
+    }
+
     /// Adds what the other stores hold, and [`VaultState::doubt`].
     pub(crate) async fn complete(
         &self,
@@ -188,12 +220,7 @@ impl Backups {
             return Ok(VaultState { doubt: used_replica(settings).await?, ..state });
         };
         let (config, vault) = (&settings.agent, &self.vault);
-        let own = VaultPlace::configured(&config.vault, &settings.connect_kms)?;
-        let replicas = own.replicas(&config.vault)?;
-        let places = Places::new(&own, &replicas, REPLICA_TIMEOUT);
-        let spooled = last_spooled_revision(&config.state_directory, vault);
-        let collected =
-            collect(vault, &places, async { anyhow::Ok(newest.clone()) }, spooled).await?;
+        let collected = self.collect(settings, newest).await?;
         if collected.objections().iter().any(|objection| objection.holder == Holder::Spool) {
             upload_spool(&config.state_directory, vault).await?;
             bail!("it has just got the end of the log from this member's spool");
@@ -214,14 +241,22 @@ impl Backups {
         &mut self,
         source: Source,
     ) -> anyhow::Result<(Noted<Selected>, StateReader)> {
-        let select = |selector| point::select(self.vault.chain(), Some(selector));
+        let select = async |selector| {
+            prefer_whole(
+                &self.vault,
+                point::select(self.vault.chain(), Some(selector)).await?,
+                true,
+            )
+            .await
+        };
         let selected = match source {
             Source::Revision(revision) => select(Selector::Revision(revision)).await?,
             Source::Time(time_ms) => select(Selector::Time(time_ms)).await?,
             _ => self.newest.clone().map_err(|reason| anyhow!(reason))?.selected,
         };
         let state = StateReader::open(&mut self.vault, selected.peek()).await?;
-        Ok((selected, state))
+        let users = users::doubt(self.vault.chain(), selected.peek()).await;
+        Ok((selected.with(users).answered_by(source.answers()), state))
     }
 
     /// Stores the database of a stopped member with these cluster and member ids, and reads it

@@ -16,6 +16,7 @@ use holdfast_agent::daemon::socket::{
     self, Answer, AskError, Listener, MEMBER_SOCKET, PendingRequest,
 };
 use holdfast_agent::report::state::Lock;
+use holdfast_policies::outcome::{Caveat, Failure, Kind, Noted, Outcome};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -24,21 +25,25 @@ use std::rc::Rc;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 
-const OLD_PASSWORD: &str = "\nWarning: passwords go back too. The others can join, and backups \
-     work, only if etcd.passwordFile has the password of that time.";
+const OLD_PASSWORD: &str = "passwords go back too. The others can join, and backups work, only if \
+     etcd.passwordFile has the password of that time";
 
-/// A command. The answer is a text, except for `Status`.
+/// A command. The answer is a text, except for `Status` and `Recover`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "ask", rename_all = "camelCase")]
 pub enum Request {
     /// Gives a [`Report`].
     Status,
-    /// Begins a new cluster.
+    /// Begins a new cluster. Gives an [`Ordered`].
     Recover {
         /// Its data.
         source: Source,
         /// The members that need not answer.
         lost: Vec<String>,
+        /// Whether the doubts about that data are accepted. `None`: the asker is of a release that
+        /// understands only a text.
+        #[serde(default)]
+        accepts_partial: Option<bool>,
     },
     /// Moves this member's data aside, and joins the cluster that serves.
     Join,
@@ -50,6 +55,46 @@ pub enum Request {
     ForgetVault,
 }
 
+/// The answer to [`Request::Recover`].
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Ordered {
+    /// From or for an earlier release: what the members do.
+    Text(String),
+    /// With caveats.
+    Noted {
+        /// What the members do; `None`: a caveat was not accepted, and nothing was changed.
+        text: Option<String>,
+        /// The kind and the text of each caveat.
+        caveats: Vec<(Kind, String)>,
+    },
+}
+
+impl Ordered {
+    /// What the members do, for a request with this source.
+    pub fn noted(self, source: Source) -> Noted<Option<String>> {
+        match self {
+            Ordered::Text(text) => Noted::new(Some(text)),
+            Ordered::Noted { text, caveats } => {
+                let caveats = caveats.into_iter().map(|(kind, text)| Caveat::new(kind, text));
+                Noted::new(text).with(caveats).answered_by(source.answers())
+            }
+        }
+    }
+
+    fn of(text: Option<String>, outcome: &Outcome, has_caveats: bool) -> anyhow::Result<Ordered> {
+        let caveats = outcome.caveats();
+        if has_caveats {
+            let caveats = caveats.iter().map(|it| (it.kind(), it.text().to_owned())).collect();
+            return Ok(Ordered::Noted { text, caveats });
+        }
+        let lines = Vec::from_iter(text.iter().cloned().chain(caveats.iter().map(Caveat::line)));
+        let lines = lines.join("\n");
+        ensure!(text.is_some(), "{lines}\nTo go on anyway, use the member's own `holdfast`");
+        Ok(Ordered::Text(lines))
+    }
+}
+
 /// Sends a command to the member with this state directory.
 ///
 /// # Errors
@@ -57,7 +102,7 @@ pub enum Request {
 pub async fn ask<T: DeserializeOwned>(directory: &Path, request: &Request) -> anyhow::Result<T> {
     match socket::ask_at(directory, MEMBER_SOCKET, request).await {
         Ok(Answer::Member(answer)) => Ok(serde_json::from_value(answer)?),
-        Ok(Answer::Refused(reason)) => bail!(reason),
+        Ok(Answer::Refused(reason)) => bail!(Failure::Refused.because(reason)),
         Err(AskError::NoAgent(error)) => {
             bail!(
                 "no `holdfast run` answers at {}: {error}",
@@ -109,20 +154,32 @@ async fn carry_out(context: &Context, request: Request) -> anyhow::Result<Value>
         _ if view.own.disk == Disk::Unknown && view.own.server == Server::Stopped => {
             bail!("this member {}", view.own.activity)
         }
-        Request::Recover { source, lost } => recover(context, view, source, lost).await?,
+        Request::Recover { source, lost, accepts_partial } => {
+            let outcome = Outcome::new(accepts_partial == Some(true));
+            let order =
+                Order { number: 0, source, lost, accepts_partial: accepts_partial == Some(true) };
+            let text = recover(context, view, order, &outcome).await?;
+            text.iter().for_each(log_command);
+            return Ok(json!(Ordered::of(text, &outcome, accepts_partial.is_some())?));
+        }
         Request::Join => rejoin(context, &view)?,
         Request::Leave => leave(context, &view).await?,
     };
-    tracing::warn!(answer = text, "Accepted a person's command.");
+    log_command(&text);
     Ok(json!(text))
 }
 
+fn log_command(answer: impl std::fmt::Display) {
+    tracing::warn!(%answer, "Accepted a person's command.");
+}
+
+/// Records the order, and says what follows. `None`: a caveat stands against it.
 async fn recover(
     context: &Context,
     mut view: View,
-    source: Source,
-    mut lost: Vec<String>,
-) -> anyhow::Result<String> {
+    Order { source, mut lost, accepts_partial, .. }: Order,
+    outcome: &Outcome,
+) -> anyhow::Result<Option<String>> {
     if let Some((member, _)) = view.serving().next().filter(|_| !source.is_moment()) {
         bail!(
             "{} has a quorum. To go back in time, give --time or --revision; to replace only this \
@@ -140,7 +197,10 @@ async fn recover(
         ensure!(view.others.contains_key(name), "--lost {name}: there is no such member");
     }
     let mut backups = Backups::open(&context.settings).await?;
-    let origin = origin(&view, &mut backups, source).await?;
+    let origin = outcome.take(origin(&view, &mut backups, source).await?);
+    if let Source::Time(time_ms) = source {
+        outcome.extend(backups.newer_before(&context.settings, time_ms).await?);
+    }
     if view.serving().next().is_none() {
         seed::check_no_rival(&context.settings, &mut backups, false).await?;
     }
@@ -155,7 +215,8 @@ async fn recover(
             "{name} gives no answer. If it will never start with its data again, name it in --lost"
         );
     }
-    let order = Some(Order { number: earlier.map_or(0, |order| order.number + 1), source, lost });
+    let number = earlier.map_or(0, |order| order.number + 1);
+    let order = Some(Order { number, source, lost, accepts_partial });
     let promise =
         Promise { lineage: vault.unwrap_or_default().lineage, nonce: getrandom::u64()?, order };
     let record = view.own.retired(Some(promise));
@@ -163,18 +224,23 @@ async fn recover(
     if let Step::Ask(question) = decide(&view) {
         bail!(question);
     }
+    if source.is_moment() && context.settings.agent.etcd.user.is_some() {
+        outcome.add(Kind::OldPasswords, OLD_PASSWORD);
+    }
+    if outcome.permit().is_err() {
+        return Ok(None);
+    }
     context.save(record)?;
-    let warning = if source.is_moment() && context.settings.agent.etcd.user.is_some() {
-        OLD_PASSWORD
-    } else {
-        ""
-    };
-    Ok(format!("The members begin a new cluster from {origin}.{warning}"))
+    Ok(Some(format!("The members begin a new cluster from {origin}.")))
 }
 
 /// Checks that the source exists, and describes it.
-async fn origin(view: &View, backups: &mut Backups, source: Source) -> anyhow::Result<String> {
-    Ok(match source {
+async fn origin(
+    view: &View,
+    backups: &mut Backups,
+    source: Source,
+) -> anyhow::Result<Noted<String>> {
+    Ok(Noted::new(match source {
         Source::Newest => "the newest data".to_owned(),
         Source::Survivor => {
             let own = view
@@ -200,10 +266,9 @@ async fn origin(view: &View, backups: &mut Backups, source: Source) -> anyhow::R
         Source::Vault if !backups.has_data() => "run.restoreFrom, or else without data".to_owned(),
         _ => {
             let (selected, state) = backups.read(source).await?;
-            let origin = format!("revision {} of the vault", state.revision());
-            selected.caveats().iter().fold(origin, |text, it| format!("{text}. {}", it.line())) // legacy
+            return Ok(selected.map(|_| format!("revision {} of the vault", state.revision())));
         }
-    })
+    }))
 }
 
 /// Fails unless the others have a quorum without this member.
@@ -263,4 +328,32 @@ fn clean(context: &Context) -> anyhow::Result<String> {
     }
     context.wake.notify_one();
     Ok(if lines.is_empty() { "No data was moved aside.".to_owned() } else { lines.join("\n") })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_answers_no_doubt_and_a_revision_its_own() {
+        let outcome = Outcome::new(false);
+        outcome.add(Kind::LogHole, "text");
+        let sent = json!(Ordered::of(None, &outcome, true).unwrap());
+        let noted = |source| serde_json::from_value::<Ordered>(sent.clone()).unwrap().noted(source);
+        assert!(noted(Source::Time(1)).obstacle().is_some());
+        assert!(noted(Source::Vault).obstacle().is_some());
+        assert!(noted(Source::Revision(1)).obstacle().is_none());
+    }
+
+    #[test]
+    fn an_earlier_release_asks_without_the_field_and_gets_a_text_or_a_refusal() {
+        let asked = json!({"ask": "recover", "source": "vault", "lost": []});
+        let asked = serde_json::from_value(asked).unwrap();
+        assert!(matches!(asked, Request::Recover { accepts_partial: None, .. }));
+        let outcome = Outcome::new(false);
+        let sent = json!(Ordered::of(Some("done".into()), &outcome, false).unwrap());
+        assert_eq!(sent, "done");
+        assert_eq!(serde_json::from_value::<Ordered>(sent).unwrap(), Ordered::Text("done".into()));
+        assert!(Ordered::of(None, &outcome, false).is_err());
+    }
 }

@@ -86,6 +86,8 @@ pub(crate) struct Seeding {
     pub(crate) source: Source,
     /// Whether a person has chosen the source.
     pub(crate) is_chosen: bool,
+    /// Whether a person has accepted the doubts about the vault's state.
+    pub(crate) accepts_partial: bool,
     /// Whether a person has declared members lost.
     pub(crate) has_lost_members: bool,
     /// Whether no volume remembers the vault's cluster, which may then run somewhere else.

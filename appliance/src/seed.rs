@@ -16,6 +16,7 @@ use holdfast_agent::vaults::VaultPlace;
 use holdfast_agent::vaults::verify::damaged_objects;
 use holdfast_core::datadir;
 use holdfast_core::membership::Founding;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::plan::{BumpChoice, BumpDecision, Host};
 use holdfast_restore::rebuild::RebuildSpec;
 use holdfast_restore::recover::stopped::{StoppedMember, build_empty};
@@ -33,6 +34,7 @@ struct Build<'a> {
     seeding: &'a Seeding,
     founding: &'a Founding,
     dir: &'a Path,
+    outcome: &'a Outcome,
 }
 
 pub(crate) async fn seed(
@@ -53,7 +55,9 @@ pub(crate) async fn seed(
     let token = Host::inspect(place.clone(), now_ms())?.random_token;
     let founding = Founding::single(&member.name, &member.peer_urls, &token)?;
     let workspace = Workspace::prepare(&place, &mut DurableOps)?;
-    let build = Build { settings, seeding, founding: &founding, dir: workspace.build_dir() };
+    let outcome = &Outcome::new(seeding.accepts_partial);
+    let build =
+        Build { settings, seeding, outcome, founding: &founding, dir: workspace.build_dir() };
     let is_recovery = backups.has_data() || seeding.source == Source::Survivor;
     let origin = match (seeding.source, &settings.agent.run.restore_from) {
         (Source::Survivor, _) => build.continue_survivor(&mut backups, own).await?,
@@ -97,8 +101,14 @@ pub(crate) async fn seed(
     }
     tracing::warn!("{text}.");
     let text = format!("{text}. Any later writes are lost, and the revision was raised");
-    let last_recovery =
-        is_recovery.then(|| LastRecovery { time_ms: now_ms(), text, is_unreported: true });
+    let doubts = outcome.caveats().into_iter().filter(|caveat| !caveat.is_note());
+    let doubts = Vec::from_iter(doubts.map(|doubt| doubt.text().to_owned()));
+    let last_recovery = (is_recovery || !doubts.is_empty()).then(|| LastRecovery {
+        time_ms: now_ms(),
+        text,
+        is_unreported: true,
+        doubts,
+    });
     context.save(Record { last_recovery, ..own.entered(cluster_id, &seeding.replaced_ids) })
 }
 
@@ -159,12 +169,14 @@ impl Build<'_> {
 
     async fn restore(&self, backups: &mut Backups) -> anyhow::Result<String> {
         let (selected, state) = backups.read(self.seeding.source).await?;
-        if let Some(warning) =
-            selected.obstacle().map(|it| it.text()).filter(|_| !self.seeding.is_chosen)
-        {
-            bail!("{warning}. To restore it all the same, run `holdfast member recover --restore`");
+        let selected = self.outcome.take(selected);
+        if let Err(refused) = self.outcome.permit() {
+            let source =
+                if self.seeding.source.is_moment() { "again with" } else { "with --restore" };
+            bail!(
+                "{refused}. To go on anyway, run `holdfast member recover` {source} --accept-partial"
+            );
         }
-        let selected = selected.legacy();
         let (revision, time_ms) = backups.point(&selected);
         let spec =
             self.spec(revision, point::high_water(backups.vault.chain(), &selected).await)?;
@@ -180,7 +192,7 @@ impl Build<'_> {
     async fn copy(&self, from: &RestoreFrom) -> anyhow::Result<String> {
         let own = self.settings.agent.vault.clone();
         let vault = match &from.file {
-            Some(file) => import(file, &std::env::temp_dir()).await?.legacy().vault,
+            Some(file) => self.outcome.take(import(file, &std::env::temp_dir()).await?).vault,
             None => {
                 let config = VaultConfig {
                     url: from.url.clone().unwrap_or_default(),

@@ -3,6 +3,7 @@
 
 use holdfast_core::membership::Member;
 use holdfast_policies::choice::{self, Candidate, Holder, Quality};
+use holdfast_policies::outcome::Answer;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -78,6 +79,9 @@ pub(crate) struct Order {
     pub(crate) source: Source,
     /// The members that need not answer.
     pub(crate) lost: Vec<String>,
+    /// Whether the person has accepted the doubts about the vault's state.
+    #[serde(default)]
+    pub(crate) accepts_partial: bool,
 }
 
 /// The data of a new cluster.
@@ -104,6 +108,9 @@ pub(crate) struct LastRecovery {
     pub(crate) text: String,
     /// Whether this member has yet to tell the hooks.
     pub(crate) is_unreported: bool,
+    /// The doubts about its data that a person has accepted.
+    #[serde(default)]
+    pub(crate) doubts: Vec<String>,
 }
 
 /// The page `/holdfast/state`.
@@ -262,6 +269,15 @@ impl Disk {
 }
 
 impl Source {
+    /// What it settles. A time and the newest state are requests, and name no result.
+    pub(crate) fn answers(self) -> &'static [Answer] {
+        match self {
+            Source::Revision(_) => &[Answer::Revision],
+            Source::Survivor => &[Answer::Survivor],
+            Source::Newest | Source::Vault | Source::Time(_) => &[],
+        }
+    }
+
     /// Whether it also replaces a cluster that serves.
     pub(crate) fn is_moment(self) -> bool {
         matches!(self, Source::Revision(_) | Source::Time(_))

@@ -405,7 +405,7 @@ impl VaultPlace {
     }
 
     /// Opens the vault, with all that this machine can tell against it.
-    async fn open_vault(&self) -> anyhow::Result<Noted<Vault>> {
+    pub(super) async fn open_vault(&self) -> anyhow::Result<Noted<Vault>> {
         let mut options = self.place.options();
         options.fingerprint.clone_from(&self.fingerprint);
         let mut store = self.place.store(false).map_err(|error| self.with_source(error.into()))?;

@@ -122,7 +122,7 @@ pub(crate) fn run(command: FilesCommand, outcome: &Outcome) -> anyhow::Result<Do
             Ok(Document::object(json!({"directory": directory.to_string_lossy(), "nodes": nodes})))
         }),
         FilesCommand::Diff(arguments) => runtime()?.block_on(diff::run(&arguments, outcome)),
-        FilesCommand::Restore(arguments) => super::recover::restore_files(arguments),
+        FilesCommand::Restore(arguments) => super::recover::restore_files(arguments, outcome),
         FilesCommand::Forget { node, vault } => runtime()?.block_on(async {
             let commit =
                 vault.resolve(outcome)?.open_to_write(outcome).await?.forget_files(&node).await?;

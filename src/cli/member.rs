@@ -1,16 +1,18 @@
 //! `holdfast member`: looks at a member of `holdfast run`, and answers its questions.
 
-use super::contract::Output;
+use super::consent::{self, Consent};
+use super::document::Document;
 use super::point::{ahead_of_clock, parse_past_time, refuse_future};
-use crate::cli::legacy::ExitCode;
-use anyhow::{bail, ensure};
+
+use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
 use holdfast_agent::Config;
 use holdfast_agent::vaults::VaultPlace;
 use holdfast_appliance::Source;
-use holdfast_appliance::commands::{Report, Request, ask};
+use holdfast_appliance::commands::{Ordered, Report, Request, ask};
 use holdfast_policies::moment::Moment;
-use holdfast_policies::outcome::Outcome;
+use holdfast_policies::outcome::{Caveat, Kind, Outcome};
+use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -36,13 +38,7 @@ impl ConfigArgument {
 #[derive(Subcommand)]
 pub(crate) enum MemberCommand {
     /// Show what the members do or wait for; exit with 0 if this one serves
-    Status {
-        #[command(flatten)]
-        config: ConfigArgument,
-        /// How to print it
-        #[arg(short, long, value_enum, default_value = "table")]
-        output: Output,
-    },
+    Status(ConfigArgument),
     /// Make all members begin a new cluster, by default from the newest data
     Recover(RecoverArguments),
     /// Move this member's data aside, and join the others
@@ -76,11 +72,14 @@ pub(crate) struct RecoverArguments {
     /// Go back to this time, such as "2027-01-31 14:00" or "2 hours ago", also while it serves
     #[arg(long, group = "source", value_parser = parse_past_time)]
     time: Option<Moment>,
+    /// Go on although something is lost or doubtful; the exit code is then not 0
+    #[arg(long, help_heading = "Scripts")]
+    accept_partial: bool,
 }
 
 impl RecoverArguments {
-    fn request(&self) -> Request {
-        let source = match (self.revision, &self.time) {
+    fn source(&self) -> Source {
+        match (self.revision, &self.time) {
             (Some(revision), _) => Source::Revision(revision),
             (_, Some(time)) => {
                 errln!("--time is {time}");
@@ -89,51 +88,69 @@ impl RecoverArguments {
             _ if self.survivor => Source::Survivor,
             _ if self.restore => Source::Vault,
             _ => Source::Newest,
-        };
-        Request::Recover { source, lost: self.lost.clone() }
+        }
     }
 }
 
-pub(crate) fn run(command: &MemberCommand, outcome: &Outcome) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(command: &MemberCommand, outcome: &Outcome) -> anyhow::Result<Document> {
+    let runtime = super::runtime()?;
     let (config, request) = match command {
-        MemberCommand::Status { config, .. } => (config, Request::Status),
-        MemberCommand::Recover(arguments) => (&arguments.config, arguments.request()),
+        MemberCommand::Status(config) => return runtime.block_on(status(config, outcome)),
+        MemberCommand::Recover(arguments) => return runtime.block_on(recover(arguments, outcome)),
         MemberCommand::Join(config) => (config, Request::Join),
         MemberCommand::Leave(config) => (config, Request::Leave),
         MemberCommand::Clean(config) => (config, Request::Clean),
         MemberCommand::ForgetVault(config) => (config, Request::ForgetVault),
     };
-    let Config { state_directory: directory, vault, .. } = config.load()?;
-    super::runtime()?.block_on(async {
-        if let MemberCommand::Recover(arguments) = command
-            && let Some(time) = ahead_of_clock(arguments.time.as_ref())
-        {
-            let place = VaultPlace::configured(&vault, &super::access::connect())?;
-            refuse_future(Some(time), place.open(place.options()).await?.chain()).await?;
+    let directory = config.load()?.state_directory;
+    runtime.block_on(async {
+        let answer: String = ask(&directory, &request).await?;
+        outln!("{answer}");
+        let mut fields = json!({"answer": answer});
+        if matches!(request, Request::Join) {
+            fields["member"] = json!(follow(&directory).await?);
         }
-        let before: Report = ask(&directory, &Request::Status).await?;
-        if let MemberCommand::Status { output, .. } = command {
-            match output {
-                Output::Table => outln!("{before}"),
-                Output::Json => crate::cli::legacy::set(serde_json::to_value(&before)?),
-            }
-            return Ok(if before.serves { ExitCode::SUCCESS } else { ExitCode::FAILURE });
-        }
-        outln!("{}", ask::<String>(&directory, &request).await?);
-        match request {
-            Request::Recover { .. } => {
-                let after = follow(&directory).await?;
-                ensure!(
-                    after.cluster_id != before.cluster_id,
-                    "the old cluster serves, and was not replaced"
-                );
-                after.last_recovery.iter().for_each(|text| outln!("{text}."));
-            }
-            Request::Join => _ = follow(&directory).await?,
-            _ => {}
-        }
-        Ok(ExitCode::SUCCESS)
+        Ok(Document::object(fields))
     })
+}
+
+async fn status(config: &ConfigArgument, outcome: &Outcome) -> anyhow::Result<Document> {
+    let report: Report = ask(&config.load()?.state_directory, &Request::Status).await?;
+    outln!("{report}");
+    let text = format!("this member does not serve, or has an alarm; it {}", report.activity);
+    outcome.extend_shown((!report.serves).then(|| Caveat::new(Kind::CheckFailed, text)));
+    Ok(Document::object(json!(report)))
+}
+
+async fn recover(arguments: &RecoverArguments, outcome: &Outcome) -> anyhow::Result<Document> {
+    let source = arguments.source();
+    let Config { state_directory: directory, vault, .. } = arguments.config.load()?;
+    if let Some(time) = ahead_of_clock(arguments.time.as_ref()) {
+        let place = VaultPlace::configured(&vault, &super::access::connect())?;
+        refuse_future(Some(time), place.open(place.options()).await?.chain()).await?;
+    }
+    let before: Report = ask(&directory, &Request::Status).await?;
+    let order = async |accepts_partial| {
+        let (lost, accepts_partial) = (arguments.lost.clone(), Some(accepts_partial));
+        let request = Request::Recover { source, lost, accepts_partial };
+        anyhow::Ok(outcome.take(ask::<Ordered>(&directory, &request).await?.noted(source)))
+    };
+    let mut answer = order(arguments.accept_partial).await?;
+    consent::permit(outcome, Consent::Implied)?;
+    if answer.is_none() {
+        answer = order(true).await?;
+    }
+    let answer = answer.context("the member has not taken the command")?;
+    outln!("{answer}");
+    let after = follow(&directory).await?;
+    ensure!(after.cluster_id != before.cluster_id, "the old cluster serves, and was not replaced");
+    after.last_recovery.iter().for_each(|text| outln!("{text}."));
+    // The member that has begun the cluster has read the vault again.
+    let known = outcome.caveats();
+    let new =
+        after.last_recovery_doubts.iter().filter(|it| known.iter().all(|own| own.text() != *it));
+    new.for_each(|doubt| outcome.add(Kind::RecoveredInPart, doubt));
+    Ok(Document::object(json!({"answer": answer, "member": after})))
 }
 
 /// Prints the member's steps until it serves. Its process restarts on the way.

@@ -176,7 +176,7 @@ pub(crate) enum Command {
 pub(crate) enum Ended {
     /// One of ours, with its result.
     Own(anyhow::Result<Document>),
-    /// One of etcd's programs, or the command of `kube serve`, with its own exit code.
+    /// One of etcd's programs, or a child of `kube serve` or `run`, with its own exit code.
     Tool(u8),
 }
 
@@ -216,7 +216,10 @@ pub(crate) fn dispatch(arguments: Arguments, outcome: &Outcome) -> Ended {
         }
         Command::Drill(arguments) => drill::run(&arguments, outcome),
         Command::Drills(arguments) => drills::run(&arguments, outcome),
-        Command::Run(arguments) => run::run(&arguments, &log, outcome),
+        Command::Run(arguments) => match run::run(&arguments, &log) {
+            Ok(code) => return Ended::Tool(code),
+            Err(error) => Err(error),
+        },
         Command::Member(command) => member::run(&command, outcome),
         Command::Vault(command) => vault::run(command, outcome),
         Command::Config(command) => config::run(command, outcome),

@@ -3,28 +3,30 @@
 mod transcript;
 
 use super::access::{VaultArguments, VaultPlace};
-use super::consent::ask;
-use super::contract::Output;
-use super::legacy::confirm;
+use super::consent::{self, Consent, ask};
+use super::document::Document;
+use super::output::Stream;
+
 use super::point::parse_past_time;
 use super::source::SourceArguments;
-use super::{describe, now_ms, runtime};
-use crate::cli::legacy::ExitCode;
-use anyhow::{anyhow, bail, ensure};
+use super::{failure, now_ms, runtime};
+
+use anyhow::{bail, ensure};
 use clap::Args;
 use holdfast_agent::Config;
 use holdfast_agent::config::machine;
 use holdfast_agent::etcd::survey::client_config;
 use holdfast_agent::log::rival::evidence_of_busy_cluster;
-use holdfast_policies::choice::Holder;
+use holdfast_policies::choice::{Candidate, Holder};
 use holdfast_policies::moment::Moment;
+use holdfast_policies::outcome::{Caveat, Failure, Kind, Noted, Outcome, Permit};
 use holdfast_restore::control_plane::files::{Disk, secret};
 use holdfast_restore::control_plane::layout::Layout;
 use holdfast_restore::plan::shell_line;
 use holdfast_restore::recover::decide::Refusal;
 use holdfast_restore::recover::distribution::Preparation;
-use holdfast_restore::recover::elsewhere::{NewerState, check_silence};
-use holdfast_restore::recover::execute::{Outcome, Progress};
+use holdfast_restore::recover::elsewhere::check_silence;
+use holdfast_restore::recover::execute::{Mandate, Report};
 use holdfast_restore::recover::installation::Supply;
 use holdfast_restore::recover::memberless::ApiServerRecovery;
 use holdfast_restore::recover::plan::{Plan, Recovery};
@@ -32,6 +34,7 @@ use holdfast_restore::recover::prepare::Identity;
 use holdfast_restore::recover::services::Services;
 use holdfast_restore::recover::survey::{Node, Request, Survey};
 use holdfast_restore::recover::{RecoverError, journal, undo};
+use holdfast_restore::select::Selected;
 use holdfast_restore::{Origin, text};
 use holdfast_vault::Vault;
 use serde_json::{Value, json};
@@ -40,9 +43,6 @@ use std::fmt::Display;
 use std::io::IsTerminal;
 use std::net::IpAddr;
 use transcript::Transcript;
-
-/// The exit code if steps remain.
-const UNFINISHED: u8 = 3;
 
 /// Arguments of `holdfast recover`.
 #[derive(Args)]
@@ -88,9 +88,7 @@ pub(crate) struct RecoverArguments {
     /// another CA than the data
     #[arg(long)]
     accept_missing_keys: bool,
-    /// Output format
-    #[arg(short, long, value_enum, default_value_t = Output::Table)]
-    output: Output,
+
     #[command(flatten)]
     source: SourceArguments,
 }
@@ -107,24 +105,22 @@ pub(crate) struct FilesArguments {
     /// Look, check and print the plan, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Output format
-    #[arg(short, long, value_enum, default_value_t = Output::Table)]
-    output: Output,
+
     #[command(flatten)]
     vault: VaultArguments,
 }
 
 /// That is a recovery with earlier files, which may only keep the data.
 pub(super) fn restore_files(
-    FilesArguments { time, yes, dry_run, output, vault }: FilesArguments,
-) -> anyhow::Result<ExitCode> {
+    FilesArguments { time, yes, dry_run, vault }: FilesArguments,
+    outcome: &Outcome,
+) -> anyhow::Result<Document> {
     run(
         &RecoverArguments {
             files_at: Some(time),
             keeps_data: true,
             yes,
             dry_run,
-            output,
             source: SourceArguments::newest(vault),
             join: None,
             lost: Vec::new(),
@@ -135,13 +131,16 @@ pub(super) fn restore_files(
             address: None,
             accept_missing_keys: false,
         },
-        crate::cli::legacy::outcome(),
+        outcome,
     )
 }
 
 /// One run, and the JSON document that it prints at its end, however that comes.
 struct Run<'a> {
     arguments: &'a RecoverArguments,
+    outcome: &'a Outcome,
+    /// The vault's caveats that matter only if its state is restored, until a plan has weighed them.
+    unweighed: Vec<Caveat>,
     report: Value,
     began_ms: i64,
     transcript: Transcript,
@@ -149,47 +148,56 @@ struct Run<'a> {
     hosts: BTreeMap<String, String>,
 }
 
-pub(crate) fn run(
-    arguments: &RecoverArguments,
-    outcome: &holdfast_policies::outcome::Outcome,
-) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &RecoverArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let report = json!({"changed": false, "plan": null, "unconfirmed": [], "error": null});
     let mut run = Run {
         arguments,
+        outcome,
+        unweighed: Vec::new(),
         report,
         began_ms: now_ms(),
         transcript: Transcript::default(),
         hosts: BTreeMap::new(),
     };
-    let ended = runtime()?.block_on(run.recover());
-    ended.as_ref().err().into_iter().for_each(|error| run.transcript.note(&describe(error)));
-    if arguments.output == Output::Json {
-        run.report["error"] = json!(ended.as_ref().err().map(describe));
-        run.report["took_ms"] = json!(now_ms() - run.began_ms);
-        crate::cli::legacy::set(run.report);
-    }
-    ended
+    let error = runtime()?.block_on(run.recover()).err();
+    outcome.extend(run.unweighed);
+    run.transcript.end(outcome, error.as_ref());
+    run.report["took_ms"] = json!(now_ms() - run.began_ms);
+    Ok(Document::object(run.report).failed_with(error))
 }
 
-pub(super) fn undo(yes: bool) -> anyhow::Result<ExitCode> {
-    let (_lock, last) = (journal::lock()?, undo::Undo::last()?);
+/// An error after the first change is no refusal, whatever its cause. `change` gets its message.
+fn after_change(error: RecoverError, change: impl FnOnce(String) -> String) -> anyhow::Error {
+    let error = failure::reword(&error.into(), change);
+    match failure::kind_of(&error) {
+        Failure::Refused => Failure::Other.because(error).into(),
+        _ => error,
+    }
+}
+
+pub(super) fn undo(yes: bool, outcome: &Outcome) -> anyhow::Result<Document> {
+    let _lock = journal::lock()?;
+    let last = outcome.take(undo::Undo::last()?);
     outln!("{last}");
-    confirm("Go on?", yes)?;
+    let permit = consent::permit(outcome, Consent::unless(yes, "Go on?"))?;
     let transcript = Transcript::begin()?;
-    let said = runtime()?
-        .block_on(last.execute(now_ms()))
-        .inspect_err(|error| transcript.note(&error.to_string()))?;
-    transcript.print(std::io::stdout(), said.join("\n"));
-    Ok(ExitCode::SUCCESS)
+    let done = runtime()?.block_on(last.execute(now_ms(), outcome, &permit));
+    let (steps, error) = match done {
+        Ok(steps) => (steps, None),
+        Err(error) => (Vec::new(), Some(after_change(error, |message| message))),
+    };
+    steps.iter().for_each(|step| transcript.print(Stream::for_people(), step));
+    transcript.end(outcome, error.as_ref());
+    Ok(Document::object(json!({"changed": true, "steps": steps})).failed_with(error))
+}
+
+fn texts<'a>(caveats: impl IntoIterator<Item = &'a Caveat>) -> Value {
+    caveats.into_iter().map(Caveat::text).collect()
 }
 
 impl Run<'_> {
-    /// Standard output belongs to the JSON document, if there is one.
     fn say(&self, text: impl Display) {
-        match self.arguments.output {
-            Output::Json => self.transcript.print(std::io::stderr(), text),
-            Output::Table => self.transcript.print(std::io::stdout(), text),
-        }
+        self.transcript.print(Stream::for_people(), text);
     }
 
     /// `place`: `None` for a file.
@@ -199,7 +207,7 @@ impl Run<'_> {
         Ok(Request {
             identity: Identity { host: machine::host(), name, address },
             join: arguments.join.clone(),
-            has_moment: !arguments.source.which.is_default(),
+            goes_back: !arguments.source.which.is_default(),
             keeps_survivor: arguments.survivor,
             keeps_data: arguments.keeps_data,
             accepts_missing_keys: arguments.accept_missing_keys,
@@ -208,25 +216,40 @@ impl Run<'_> {
         })
     }
 
-    async fn recover(&mut self) -> anyhow::Result<ExitCode> {
+    async fn recover(&mut self) -> anyhow::Result<()> {
         let (arguments, _lock) = (self.arguments, journal::lock()?);
         if arguments.stop {
             return self.stop().await;
         }
         let (source, directory) = (&arguments.source, std::env::temp_dir());
-        let Some(file) =
-            source.file.import(&source.vault, &directory, crate::cli::legacy::outcome()).await?
-        else {
-            let (place, vault) = source.open(crate::cli::legacy::outcome()).await?;
+        let Some(file) = source.file.import(&source.vault, &directory, self.outcome).await? else {
+            let (place, vault) = source.open_noted(self.outcome).await?;
+            let vault = self.sort_caveats(vault);
             return self.recover_from(vault, Some(place)).await;
         };
         if file.packing.others > 0 {
-            errln!(
-                "The archive also has {}. These are not used: unpack what this node lacks yourself.",
+            let text = format!(
+                "the archive also has {}. These are not used: unpack what this node lacks yourself",
                 file.packing.list_of_others()
             );
+            self.outcome.add(Kind::FileUnused, text);
         }
         self.recover_from(file.vault, None).await
+    }
+
+    /// A vault that has lost its end concerns the state, and the files of a chosen time. It must
+    /// not keep a node from joining the cluster that has accepted the loss.
+    fn sort_caveats(&mut self, vault: Noted<Vault>) -> Vault {
+        let mut noted = Noted::new(());
+        let vault = noted.take(vault);
+        for caveat in noted.caveats().iter().cloned() {
+            let is_of_end = matches!(caveat.kind(), Kind::RolledBack | Kind::HiddenObjects);
+            match is_of_end && self.arguments.files_at.is_none() {
+                true => self.unweighed.push(caveat),
+                false => self.outcome.extend([caveat]),
+            }
+        }
+        vault
     }
 
     /// The state, and what may hold a newer one.
@@ -234,10 +257,7 @@ impl Run<'_> {
         &self,
         (vault, place): (&Vault, Option<&mut VaultPlace>),
         node: &Node,
-    ) -> anyhow::Result<(
-        holdfast_policies::outcome::Noted<holdfast_restore::select::Selected>,
-        Vec<holdfast_policies::choice::Candidate>,
-    )> {
+    ) -> anyhow::Result<(Noted<Selected>, Vec<Candidate>)> {
         let source = &self.arguments.source;
         let Some(place) = place else {
             return super::newer::select_among((vault, None), &source.which).await;
@@ -258,7 +278,7 @@ impl Run<'_> {
         &mut self,
         mut vault: Vault,
         mut place: Option<VaultPlace>,
-    ) -> anyhow::Result<ExitCode> {
+    ) -> anyhow::Result<()> {
         let (arguments, mut request) = (self.arguments, self.request(place.as_ref())?);
         super::point::refuse_future(arguments.files_at.as_ref(), vault.chain()).await?;
         if let Some(time) = &arguments.files_at {
@@ -268,23 +288,23 @@ impl Run<'_> {
         let files_at_ms = arguments.files_at.as_ref().map(|time| time.timestamp().as_millisecond());
         let mut node = Node::read_at(&vault, &request.identity, files_at_ms).await?;
         let (selected, objections) = self.select((&vault, place.as_mut()), &node).await?;
-        let selected = selected.legacy();
+        let selected = selected.with(self.unweighed.clone());
         let config = place.as_ref().and_then(|place| place.config.as_ref());
         match config.map(|config| client_config(&config.etcd)).transpose() {
             Ok(client) => node.offer_login(client.and_then(|client| client.credentials)),
             // A new machine may get the password file only with the recovery.
-            Err(error) => errln!("WARNING: the login of the agent is not used: {error}"),
+            Err(error) => {
+                let text = format!("the login of the agent is not used: {error}");
+                self.outcome.add(Kind::NodeUnchecked, text);
+            }
         }
-        if let Some(moment_ms) = arguments.source.which.moment_ms(vault.chain(), &selected) {
+        if let Some(moment_ms) = arguments.source.which.moment_ms(vault.chain(), selected.peek()) {
             node.warn_of_changes(vault.chain(), moment_ms).await;
         }
         if let Some(program) = node.prepared.layout().distribution {
             let prepared =
                 Preparation::plan(&mut vault, selected, (node, program), &request).await?;
-            if let Some(first) = objections.into_iter().next() {
-                let newer = NewerState { revision: first.bound.revision, text: first.text };
-                newer.check_distribution(&request, prepared.plan.revision)?;
-            }
+            let prepared = self.take_plan(prepared);
             if arguments.finish {
                 return self.finish((vault, place), prepared, files_at_ms).await;
             }
@@ -292,12 +312,13 @@ impl Run<'_> {
         }
         if node.prepared.is_memberless() {
             let recovery = ApiServerRecovery::plan(&mut vault, selected, node, &request).await?;
+            let recovery = self.take_plan(recovery);
             self.show(&recovery.plan);
-            if !self.is_confirmed(&recovery.plan)? {
-                return Ok(ExitCode::SUCCESS);
+            if let Some(permit) = self.permit(recovery.plan.is_needed)? {
+                let report = self.carry_out(&permit, async |it| recovery.execute(it).await).await?;
+                self.conclude(&report);
             }
-            let outcome = self.carry_out(async |progress| recovery.execute(progress).await).await?;
-            return Ok(self.conclude(&outcome));
+            return Ok(());
         }
         (request.join, self.hosts) =
             (request.join.map(|name| node.member_name(&name)), node.hosts());
@@ -308,30 +329,41 @@ impl Run<'_> {
             return self.recover_member((vault, place), survey, lost).await;
         }
         let decision = survey.keep_data()?;
-        let recovery = survey.plan(&vault, decision).await?;
+        let recovery = self.take_plan(survey.plan(&vault, decision).await?);
         self.show(&recovery.plan);
-        match self.is_confirmed(&recovery.plan)? {
-            true => self.execute(recovery).await,
-            false => Ok(ExitCode::SUCCESS),
+        match self.permit(recovery.plan.is_needed)? {
+            Some(permit) => self.execute(recovery, &permit).await,
+            None => Ok(()),
         }
     }
 
+    fn take_plan<T>(&mut self, planned: Noted<T>) -> T {
+        self.unweighed.clear();
+        self.outcome.take(planned)
+    }
+
+    fn report_plan(&mut self, plan: Value) {
+        self.report["plan"] = plan;
+        self.report["plan"]["warnings"] = texts(&self.outcome.caveats());
+    }
+
     fn show(&mut self, plan: &Plan) {
-        self.report["plan"] = json!(plan);
+        self.report_plan(json!(plan));
         match self.arguments.source.verbose || self.arguments.keeps_data {
             true => self.say(format_args!("\n{plan}")),
             false => self.say(format_args!("{plan:#}")),
         }
     }
 
-    /// False if there is nothing to carry out.
-    fn is_confirmed(&mut self, plan: &Plan) -> anyhow::Result<bool> {
-        let is_due = plan.is_needed && !self.arguments.dry_run;
-        if is_due && !self.arguments.yes {
-            confirm("Go on?", false)?;
+    /// Refuses for a caveat, also in a dry run or if nothing is to be done. `None` in those two.
+    fn permit(&mut self, is_needed: bool) -> anyhow::Result<Option<Permit>> {
+        let is_due = is_needed && !self.arguments.dry_run;
+        let consent = Consent::unless(self.arguments.yes || !is_due, "Go on?");
+        let permit = consent::permit(self.outcome, consent)?;
+        if matches!(consent, Consent::Ask(_)) {
             self.began_ms = now_ms();
         }
-        Ok(is_due)
+        Ok(is_due.then_some(permit))
     }
 
     async fn recover_member(
@@ -339,35 +371,40 @@ impl Run<'_> {
         (mut vault, place): (Vault, Option<VaultPlace>),
         survey: Survey,
         mut lost: Vec<String>,
-    ) -> anyhow::Result<ExitCode> {
+    ) -> anyhow::Result<()> {
         let (arguments, origin) = (self.arguments, Origin::of(vault.chain()));
-        let refused = |refusal: Refusal| anyhow!(refusal.message(origin));
+        let refused = |refusal: Refusal| {
+            anyhow::Error::from(Failure::Refused.because(refusal.message(origin)))
+        };
         let decided = survey.decide(&lost);
         if let Err(Refusal::Unconfirmed { names, .. }) = &decided {
             self.report["unconfirmed"] = json!(names);
             lost.extend(names.iter().cloned());
         }
         let decision = survey.decide(&lost).map_err(refused)?;
-        let mut recovery = survey.plan(&vault, decision.clone()).await?;
+        let mut recovery = self.take_plan(survey.plan(&vault, decision.clone()).await?);
         self.show(&recovery.plan);
-        let has_asked = match decided {
+        let (permit, has_asked) = match decided {
             Err(Refusal::Unconfirmed { names, .. })
                 if !arguments.dry_run && std::io::stdin().is_terminal() =>
             {
+                consent::show(self.outcome);
                 confirm_lost(&names)?;
-                true
+                let consent = if arguments.yes { Consent::Unattended } else { Consent::Implied };
+                (Some(consent::permit(self.outcome, consent)?), true)
             }
             Err(refusal) => return Err(refused(refusal)),
-            Ok(_) if self.is_confirmed(&recovery.plan)? => !arguments.yes,
-            Ok(_) => return Ok(ExitCode::SUCCESS),
+            Ok(_) => (self.permit(recovery.plan.is_needed)?, !arguments.yes),
         };
-        if has_asked {
+        if has_asked && permit.is_some() {
             self.began_ms = now_ms();
             recovery.survey.ask_members(&mut vault).await?;
             let now = recovery.survey.decide(&lost).map_err(refused)?;
             ensure!(
                 now.does_the_same_as(&decision),
-                "nothing was changed: the members have changed meanwhile; run this again"
+                Failure::Refused.because(
+                    "nothing was changed: the members have changed meanwhile; run this again"
+                )
             );
         }
         if let Some(place) = place.filter(|place| !place.is_past()) {
@@ -375,7 +412,10 @@ impl Run<'_> {
             let evidence = evidence_of_busy_cluster(log, &mut vault);
             check_silence(&recovery.survey.situation, decision.way, evidence).await?;
         }
-        self.execute(recovery).await
+        match permit {
+            Some(permit) => self.execute(recovery, &permit).await,
+            None => Ok(()),
+        }
     }
 
     /// From here on, the machine is changed.
@@ -387,69 +427,68 @@ impl Run<'_> {
     /// Prints each step, and the result.
     async fn carry_out(
         &mut self,
-        work: impl AsyncFnOnce(Progress<'_>) -> Result<Outcome, RecoverError>,
-    ) -> anyhow::Result<Outcome> {
+        permit: &Permit,
+        work: impl AsyncFnOnce(Mandate<'_>) -> Result<Report, RecoverError>,
+    ) -> anyhow::Result<Report> {
         self.begin()?;
-        let (transcript, began_ms) = (&self.transcript, self.began_ms);
-        transcript.print(std::io::stderr(), "");
+        let (transcript, began_ms, outcome) = (&self.transcript, self.began_ms, self.outcome);
+        transcript.print(Stream::Error, "");
         let progress = |step: &str, _| {
-            transcript.print(
-                std::io::stderr(),
-                format_args!("{:>9}  {step}", text::seconds(now_ms() - began_ms)),
-            );
+            let time = text::seconds(now_ms() - began_ms);
+            transcript.print(Stream::Error, format_args!("{time:>9}  {step}"));
         };
-        let outcome = Box::pin(work(&progress)).await.map_err(|error| {
+        let planned = outcome.caveats().len();
+        let mandate = Mandate { permit, outcome, progress: &progress };
+        let report = Box::pin(work(mandate)).await.map_err(|error| {
             let earlier =
                 if self.arguments.keeps_data { "an earlier --time" } else { "--files-at TIME" };
             let has_log = matches!(error, RecoverError::Failing { .. });
-            match describe(&error.into()) {
-                log if has_log => anyhow!(
-                    "{log}Correct the cause and run this again; your changes stay. For earlier \
+            after_change(error, |message| match has_log {
+                true => format!(
+                    "{message}Correct the cause and run this again; your changes stay. For earlier \
                      files (see `holdfast files diff`), give {earlier}. \
                      `holdfast undo` puts the node back"
                 ),
-                error => anyhow!(
-                    "{error}. Run this again to go on, or `holdfast undo` to put the node back"
+                false => format!(
+                    "{message}. Run this again to go on, or `holdfast undo` to put the node back"
                 ),
-            }
+            })
         })?;
-        (self.report["outcome"], self.report["next_command"]) = (json!(outcome), Value::Null);
+        let caveats = outcome.caveats();
+        (self.report["outcome"], self.report["next_command"]) = (json!(report), Value::Null);
+        self.report["outcome"]["pending"] = texts(caveats.iter().filter(|it| !it.is_note()));
+        self.report["outcome"]["warnings"] = texts(&caveats[planned..]);
         let took = text::seconds(now_ms() - began_ms);
-        match &outcome.pending[..] {
-            [] => self.say(format_args!("\nThis node works again, after {took}.")),
-            all => {
-                self.say(format_args!("\nNOT FINISHED, after {took}:\n  - {}", all.join("\n  - ")));
-            }
+        match outcome.falls_short() {
+            false => self.say(format_args!("\nThis node works again, after {took}.")),
+            true => self.say(format_args!("\nThe steps have ended, after {took}.")),
         }
-        outcome.warnings.iter().for_each(|text| self.say(format_args!("WARNING: {text}")));
-        Ok(outcome)
+        Ok(report)
     }
 
-    fn conclude(&self, outcome: &Outcome) -> ExitCode {
-        if let Some(path) = &outcome.kubeconfig {
+    fn conclude(&self, report: &Report) {
+        if let Some(path) = &report.kubeconfig {
             self.say(format_args!("To use kubectl here: export KUBECONFIG={path}"));
         }
-        if outcome.pending.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(UNFINISHED) }
     }
 
-    async fn execute(&mut self, recovery: Recovery) -> anyhow::Result<ExitCode> {
-        let (own, lacking) = (recovery.own_host(), recovery.survey.no_backups().map(str::to_owned));
-        let files_at_ms = recovery.files_at_ms();
-        let outcome = self.carry_out(async |progress| recovery.execute(progress).await).await?;
-        lacking.iter().for_each(|text| self.say(format_args!("WARNING: {text}")));
-        self.name_next_command(&outcome, own, files_at_ms)?;
-        Ok(self.conclude(&outcome))
+    async fn execute(&mut self, recovery: Recovery, permit: &Permit) -> anyhow::Result<()> {
+        let (own, files_at_ms) = (recovery.own_host(), recovery.files_at_ms());
+        let report = self.carry_out(permit, async |it| recovery.execute(it).await).await?;
+        self.name_next_command(&report, own, files_at_ms)?;
+        self.conclude(&report);
+        Ok(())
     }
 
     /// `own`: what `--join` takes for this node.
     fn name_next_command(
         &mut self,
-        outcome: &Outcome,
+        report: &Report,
         own: String,
         files_at_ms: Option<i64>,
     ) -> anyhow::Result<()> {
         let files_at = files_at_ms.map(jiff::Timestamp::from_millisecond).transpose()?;
-        if !outcome.remaining.is_empty() && !self.arguments.keeps_data {
+        if !report.remaining.is_empty() && !self.arguments.keeps_data {
             let words = ["holdfast", "recover"].map(str::to_owned).into_iter();
             let source @ SourceArguments { file, .. } = &self.arguments.source;
             let more =
@@ -461,15 +500,15 @@ impl Run<'_> {
             let next = shell_line(&Vec::from_iter(words));
             self.report["next_command"] = json!(next);
             let names = Vec::from_iter(
-                outcome.remaining.iter().map(|name| self.hosts.get(name).unwrap_or(name).as_str()),
+                report.remaining.iter().map(|name| self.hosts.get(name).unwrap_or(name).as_str()),
             )
             .join(", ");
             let copy = if file.is_given() { ", with a copy of the file" } else { "" };
-            let order = if outcome.remaining.len() > 1 { ", one after the other" } else { "" };
+            let order = if report.remaining.len() > 1 { ", one after the other" } else { "" };
             self.say(format_args!("Next, on {names}{copy}{order}:\n  {next}"));
             let cleanup = [
                 (!file.is_given()).then_some("holdfast files forget NAME"),
-                outcome.kubeconfig.as_ref().map(|_| "kubectl delete node NAME"),
+                report.kubeconfig.as_ref().map(|_| "kubectl delete node NAME"),
             ];
             let cleanup = Vec::from_iter(cleanup.into_iter().flatten()).join("; ");
             if !cleanup.is_empty() {
@@ -484,67 +523,72 @@ impl Run<'_> {
         (mut vault, place): (Vault, Option<VaultPlace>),
         preparation: Preparation,
         files_at_ms: Option<i64>,
-    ) -> anyhow::Result<ExitCode> {
-        self.report["plan"] = json!(preparation.plan);
+    ) -> anyhow::Result<()> {
+        self.report_plan(json!(preparation.plan));
         let steps = preparation.plan.steps.join("\n  ");
         self.say(format_args!(
             "\n{}\n\nThen it does what these steps do:\n  {steps}",
             preparation.plan
         ));
         preparation.check_finish().await?;
-        if self.arguments.dry_run {
-            return Ok(ExitCode::SUCCESS);
-        }
-        if !self.arguments.yes {
-            confirm("Go on?", false)?;
-            self.began_ms = now_ms();
+        let permit = self.permit(true)?;
+        if permit.is_some() && !self.arguments.yes {
             preparation.check_finish().await?;
         }
         if let Some(place) = place.filter(|place| !place.is_past() && preparation.resets()) {
             let log = place.config.and_then(|config| config.revision_log).unwrap_or_default();
             if let Some(sign) = evidence_of_busy_cluster(log, &mut vault).await? {
-                bail!(
+                bail!(Failure::Refused.because(format!(
                     "nothing was changed: the cluster lives: {sign}. Give --join, or run `holdfast \
                      recover --stop` on each of its servers"
-                );
+                )));
             }
         }
+        let Some(permit) = permit else { return Ok(()) };
         let own = preparation.own_host();
-        let outcome = self.carry_out(async |progress| preparation.finish(progress).await).await?;
-        self.name_next_command(&outcome, own, files_at_ms)?;
-        Ok(self.conclude(&outcome))
+        let report = self.carry_out(&permit, async |it| preparation.finish(it).await).await?;
+        self.name_next_command(&report, own, files_at_ms)?;
+        self.conclude(&report);
+        Ok(())
     }
 
-    async fn prepare(&mut self, preparation: Preparation) -> anyhow::Result<ExitCode> {
-        self.report["plan"] = json!(preparation.plan);
+    async fn prepare(&mut self, preparation: Preparation) -> anyhow::Result<()> {
+        self.report_plan(json!(preparation.plan));
         self.say(format_args!("\n{}", preparation.plan));
         let steps = preparation.plan.steps.join("\n  ");
-        if self.arguments.dry_run {
-            self.say(format_args!("\nThen these steps remain:\n  {steps}"));
-            return Ok(ExitCode::SUCCESS);
+        let text =
+            format!("{} needs the printed steps, or --finish", preparation.plan.distribution);
+        match self.permit(true)? {
+            Some(permit) => {
+                self.begin()?;
+
+                let written = preparation.execute(&permit).await;
+                written.map_err(|error| after_change(error, |message| message))?;
+                self.say(format_args!("\nThe files are written. These steps remain:\n  {steps}"));
+            }
+            None => self.say(format_args!("\nThen these steps remain:\n  {steps}")),
         }
-        confirm("Go on?", self.arguments.yes)?;
-        self.begin()?;
-        preparation.execute().await?;
-        self.say(format_args!("\nThe files are written. These steps remain:\n  {steps}"));
-        Ok(ExitCode::from(UNFINISHED))
+        self.outcome.add(Kind::NodeUnfinished, text);
+        Ok(())
     }
 
-    async fn stop(&mut self) -> anyhow::Result<ExitCode> {
+    async fn stop(&mut self) -> anyhow::Result<()> {
         let layout = Layout::find(&Disk::own(), &machine::host());
         let services = Services::of(&layout);
         let units = services.units().join(" ");
-        ensure!(!units.is_empty(), "this machine has neither a manifest nor a unit of etcd");
+        ensure!(
+            !units.is_empty(),
+            Failure::NotFound.because("this machine has neither a manifest nor a unit of etcd")
+        );
         self.say(format_args!("This stops {units}, and the control plane's pods on this node."));
-        if !self.arguments.dry_run {
-            confirm("Go on?", self.arguments.yes)?;
+        if self.permit(true)?.is_some() {
             self.report["changed"] = json!(true);
             services.stop(true).await?;
             self.say(format_args!(
                 "Stopped, until it joins, boots, or you run `systemctl start {units}`."
             ));
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(())
     }
 }
 
@@ -569,6 +613,7 @@ fn confirm_lost(names: &[String]) -> anyhow::Result<()> {
         names.join(", ")
     ))?;
     let typed = BTreeSet::from_iter(answer.split([',', ' ']).filter(|it| !it.is_empty()));
-    ensure!(typed == names.iter().map(String::as_str).collect(), "nothing was changed");
+    let is_confirmed = typed == names.iter().map(String::as_str).collect();
+    ensure!(is_confirmed, Failure::Refused.because("nothing was changed"));
     Ok(())
 }

@@ -15,11 +15,12 @@ use holdfast_policies::outcome::{Failure, Outcome};
 use holdfast_restore::node::Node;
 use holdfast_restore::plan::{BumpChoice, Host, PlannedSnapshot, RestorePlan, RestoreRequest};
 use holdfast_restore::point;
+use holdfast_restore::recover::undo::undo_restore;
 use holdfast_restore::restore::restore;
 use holdfast_restore::select::Selected;
 use holdfast_restore::server::{ServerProgram, version_of};
 use holdfast_restore::state::StateReader;
-use holdfast_restore::swap::{self, DurableOps, Place};
+use holdfast_restore::swap::Place;
 
 use super::document::Document;
 use member::{Member, MemberArguments};
@@ -187,9 +188,15 @@ async fn request(
 }
 
 pub(crate) fn undo(arguments: &UndoArguments, outcome: &Outcome) -> anyhow::Result<Document> {
-    let Some(data_dir) = &arguments.data_dir else { return super::recover::undo(arguments.yes) };
-    let place = Place::inspect(data_dir)?;
-    let undone = swap::undo(&place, &mut DurableOps, now_ms())?;
+    let Some(data_dir) = &arguments.data_dir else {
+        return super::recover::undo(arguments.yes, outcome);
+    };
+    let (place, permit) = (Place::inspect(data_dir)?, consent::permit(outcome, Consent::Implied)?);
+    let undone = outcome.take(undo_restore(&place, now_ms(), &permit)?);
     outln!("{undone}");
-    Ok(Document::SUCCESS) // legacy
+    Ok(Document::object(json!({
+        "changed": true,
+        "put_back": undone.put_back,
+        "undone_data_dir": undone.restored_now_at.to_string_lossy(),
+    })))
 }

@@ -3,10 +3,10 @@
 use super::logging::{self, LogArguments};
 use super::member::ConfigArgument;
 use super::{access, server};
-use crate::cli::legacy::ExitCode;
+
 use clap::Args;
 use holdfast_appliance::Settings;
-use holdfast_policies::outcome::Outcome;
+
 use holdfast_server::config::variables::Variables;
 
 /// Arguments of `holdfast run`.
@@ -20,11 +20,8 @@ pub(crate) struct RunArguments {
     server_flags: Vec<String>,
 }
 
-pub(crate) fn run(
-    arguments: &RunArguments,
-    log: &LogArguments,
-    outcome: &Outcome,
-) -> anyhow::Result<ExitCode> {
+/// Returns the exit code that stands for the end of the member's process.
+pub(crate) fn run(arguments: &RunArguments, log: &LogArguments) -> anyhow::Result<u8> {
     holdfast_appliance::exec_server()?;
     let config = arguments.config.load()?;
     logging::start(log, Some(&config.log));

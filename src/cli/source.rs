@@ -43,11 +43,23 @@ impl SourceArguments {
 
     /// Opens the vault, and prints what the operator should know of it.
     pub(super) async fn open(&self, outcome: &Outcome) -> anyhow::Result<(VaultPlace, Vault)> {
+        let (place, vault) = self.open_noted(outcome).await?;
+        Ok((place, outcome.take(vault)))
+    }
+
+    /// The same for a command that may not use the vault's state.
+    pub(super) async fn open_noted(
+        &self,
+        outcome: &Outcome,
+    ) -> anyhow::Result<(VaultPlace, Noted<Vault>)> {
         let mut place = self.vault.resolve(outcome)?;
         place.fingerprint = self.fingerprint.clone().or(place.fingerprint);
-        let vault = place.open_for(&self.which, outcome).await?;
+        let noted = place.open_vault().await?;
+        let answers = self.which.answers_to(&noted, noted.peek().chain()).await;
+        let noted = noted.answered_by(&answers);
+        let vault = noted.peek();
         if self.verbose || place.fingerprint.is_some() {
-            explain_fingerprint(&vault, place.fingerprint.as_deref());
+            explain_fingerprint(vault, place.fingerprint.as_deref());
         }
         if let Some(at_least) = &self.at_least {
             at_least.check(vault.chain()).await?;
@@ -55,11 +67,11 @@ impl SourceArguments {
         let (cluster, age) =
             (vault.cluster_label(), text::span(now_ms().saturating_sub(vault.head().time_ms)));
         match (self.verbose, &place.fingerprint) {
-            (true, _) => errln!("Cluster {cluster}\n{}", head(&vault, now_ms())),
+            (true, _) => errln!("Cluster {cluster}\n{}", head(vault, now_ms())),
             (false, Some(_)) => errln!("Cluster {cluster}, last commit {age} ago"),
             (false, None) => errln!("Cluster {cluster}, last commit {age} ago; no --fingerprint"),
         }
-        Ok((place, vault))
+        Ok((place, noted))
     }
 
     /// Selects the state; see [`newer::select_among`].

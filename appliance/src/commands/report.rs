@@ -27,6 +27,9 @@ pub struct Report {
     pub cluster_id: Option<String>,
     /// The time and the result of the recovery that began this cluster.
     pub last_recovery: Option<String>,
+    /// The doubts about its data that were accepted.
+    #[serde(default)]
+    pub last_recovery_doubts: Vec<String>,
     /// Whether its server runs, and has yet to be compared with the vault.
     #[serde(default)]
     is_unchecked: bool,
@@ -101,6 +104,7 @@ impl Report {
             cluster_id,
             last_recovery: recovery
                 .map(|recovery| format!("{}: {}", text::time(recovery.time_ms), recovery.text)),
+            last_recovery_doubts: recovery.map(|it| it.doubts.clone()).unwrap_or_default(),
             is_unchecked: own.server != Server::Stopped && own.record.unchecked.is_some(),
             alarms,
             members,

@@ -71,6 +71,7 @@ fn seeding(view: &View) -> Checked<Seeding> {
     Ok(Seeding {
         source,
         is_chosen: chosen.is_some(),
+        accepts_partial: order.is_some_and(|(_, order)| order.accepts_partial),
         has_lost_members: order.is_some_and(|(_, order)| !order.lost.is_empty()),
         is_stranger: !remembers(view, vault),
         keeps_unconfirmed: own.is_some_and(|own| own.keeps_unconfirmed(&candidates(view, vault))),

@@ -38,6 +38,10 @@ pub enum Answer {
     Survivor,
     /// `--lost`.
     Lost,
+    /// `--join`.
+    Join,
+    /// `--accept-missing-keys`.
+    MissingKeys,
     /// The command is about what the store holds, and not about a state of the cluster.
     Inventory,
 }
@@ -73,7 +77,7 @@ impl Rule {
 macro_rules! kinds {
     ($($(#[$doc:meta])+ $name:ident => $rule:expr,)+) => {
         /// What a caveat is about. Scripts depend on these names, in snake case.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, serde::Deserialize)]
         #[serde(rename_all = "snake_case")]
         pub enum Kind {
             $($(#[$doc])+ $name,)+
@@ -192,6 +196,55 @@ kinds! {
     QuotaExceeded => UNFINISHED,
 
     // `recover`, `undo` and `member recover`.
+
+    /// The vault's state has a fault, and the cluster goes on from its members' data.
+    StateUnused => note("the members' data is used, and was compared with what the stores hold"),
+    /// A snapshot file was named, and the members' data or the node's own files are used.
+    FileUnused => note("the members have all of its data, and a missing file is reported"),
+    /// The vault's state is the empty cluster of a wiped node.
+    EmptyCluster => note("it is restored only if the request leads to it"),
+    /// The members' data is older than the vault's, or of another history.
+    BehindVault => LOSS.unless(&[Answer::Survivor, Answer::Join]),
+    /// A store may hold more than the member whose data is continued.
+    NewerThanMember => DOUBT.unless(&[Answer::Survivor]),
+    /// The data that is continued has missing or wrong records.
+    SurvivorDamaged => LOSS.unless(&[Answer::Survivor]),
+    /// A member that gives no answer may have a longer log.
+    OtherSurvivor => DOUBT.unless(&[Answer::Lost]),
+    /// This node's data could not be compared with the other members' or the vault's.
+    MemberNotCompared => DOUBT.stops_nothing(),
+    /// Another member serves other data, or is left with a cluster that this node has left.
+    OtherMembers => UNFINISHED,
+    /// Another node has yet to be recovered.
+    FurtherNode => note("this node has what was asked for, and each node has a run of its own"),
+    /// A new cluster goes on with the revisions after the restored one.
+    RevisionNotRaised => note("the data is what was asked for; only a running watch can tell"),
+    /// Users and passwords go back with the data.
+    OldPasswords => note("they are part of the state that was asked for"),
+    /// The members of `run` have begun a cluster in spite of a doubt about its data.
+    RecoveredInPart => LOSS,
+    /// What a recovery does with a file of the node, or leaves as it is.
+    NodeFiles => note("the plan lists the files, and `undo` puts back what is replaced"),
+    /// Something about the machine that cannot be checked in advance.
+    NodeUnchecked => note("the recovery starts the node, and reports what does not work"),
+    /// The version of the files that `--files-at` asks for may be a damaged one.
+    FilesDamaged => DOUBT,
+    /// The newest files of this node are damaged, so it gets others.
+    FilesOutdated => DOUBT.stops_nothing(),
+    /// A wrong file, a missing user or a second manifest will keep the node from working.
+    NodeUnfit => DOUBT,
+    /// The cluster had TLS, and this node's etcd would serve the network without it.
+    TlsLost => LOSS,
+    /// The API server lacks the key of some objects.
+    ApiKeyMissing => UNFINISHED.unless(&[Answer::MissingKeys]),
+    /// Other machines call an address that the node no longer has.
+    AddressChanged => UNFINISHED,
+    /// A part of the node does not work until a person has done something.
+    NodeUnfinished => UNFINISHED,
+    /// The node has lost the agent that it had, or that agent lacks something.
+    AgentLost => UNFINISHED,
+    /// The recovery starts no agent.
+    AgentNotStarted => note("the node is not known to have had one, or keeps the one it has"),
 
     // `backup`, `setup`, `config` and the maintenance of a vault.
 

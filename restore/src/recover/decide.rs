@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 
 use holdfast_api::etcdserverpb::Member;
 use holdfast_policies::choice::{self, Holder};
+use holdfast_policies::outcome::{Caveat, Kind};
 use serde::Serialize;
 
 use super::contents::History;
@@ -76,7 +77,7 @@ pub struct Situation {
     /// The ids of the clusters that this one has replaced.
     pub former_ids: BTreeSet<u64>,
     /// Whether the operator has chosen a moment.
-    pub has_moment: bool,
+    pub goes_back: bool,
     /// What `--join` says.
     pub join: Option<String>,
     /// Whether a run that was killed has already put the wanted data in place.
@@ -116,8 +117,8 @@ pub struct Decision {
     pub members: Vec<Member>,
     /// For a join: whether the learner is there already, and goes on with its data.
     pub keeps_data: bool,
-    /// What the operator should know.
-    pub warnings: Vec<String>,
+    /// What speaks against the way, or remains after it.
+    pub caveats: Vec<Caveat>,
 }
 
 /// Why nothing is done.
@@ -306,15 +307,17 @@ pub(super) fn shares_url(one: &[String], other: &[String]) -> bool {
 }
 
 /// What is said of members that differ from this node, while another agrees with it.
-pub(super) fn has_other_data(names: &str) -> String {
-    format!("the data of {names} differs from this node's: run `holdfast recover` there")
+pub(super) fn has_other_data(names: &str) -> Caveat {
+    let text =
+        format!("the data of {names} differs from this node's: run `holdfast recover` there");
+    Caveat::new(Kind::OtherMembers, text)
 }
 
 impl Decision {
     pub(super) fn new(way: Way, reason: impl Into<String>) -> Decision {
-        let (endpoints, removed, members, warnings) = Default::default();
+        let (endpoints, removed, members, caveats) = Default::default();
         let reason = reason.into();
-        Decision { way, reason, endpoints, removed, members, keeps_data: false, warnings }
+        Decision { way, reason, endpoints, removed, members, keeps_data: false, caveats }
     }
 
     /// Whether both lead to the same steps.
@@ -353,27 +356,31 @@ pub(super) fn decide_with(
     it.check_identity()?;
     it.check_names()?;
     let mut decision = match it.living()? {
-        _ if situation.has_moment => it.go_back()?,
+        _ if situation.goes_back => it.go_back()?,
         Some(cluster) => it.beside(cluster)?,
         None => it.without_quorum()?,
     };
+    // After a total loss all nodes have begun one, and each is joined in its turn.
+    let kind = if decision.way == Way::Keep { Kind::OtherMembers } else { Kind::FurtherNode };
     for other in situation.others.iter().filter(|other| other.seen.has(History::Empty)) {
-        decision.warnings.push(format!(
+        let text = format!(
             "{} serves an empty cluster, which misleads every kubelet that reaches it: join that \
              node next",
             other.name
-        ));
+        );
+        decision.caveats.push(Caveat::new(kind, text));
     }
     let is_former =
         |it: &&Other| it.seen.related().is_some_and(|it| it.cluster_id != situation.cluster_id);
-    let is_default_restore = decision.way == Way::Restore && !situation.has_moment;
+    let is_default_restore = decision.way == Way::Restore && !situation.goes_back;
     for other in situation.others.iter().filter(is_former).filter(|_| is_default_restore) {
-        decision.warnings.push(format!(
+        let text = format!(
             "{} has data of another history than {}; to continue from that, \
              recover there with --survivor",
             other.name,
             origin.newest()
-        ));
+        );
+        decision.caveats.push(Caveat::new(Kind::OtherTimeline, text));
     }
     Ok(decision)
 }
@@ -483,13 +490,14 @@ impl<'a> Judge<'a> {
             if shortfall.is_none() { format!("; {}", self.no_loss()) } else { String::new() };
         let reason = format!("the cluster has a quorum, and this node has its data{loss}");
         let mut decision = Decision::new(Way::Keep, reason);
-        decision.warnings.extend(shortfall.map(|it| {
-            format!(
+        decision.caveats.extend(shortfall.map(|it| {
+            let text = format!(
                 "the cluster serves, but {it}. To go there, give --revision {}",
                 self.seen.revision
-            )
+            );
+            Caveat::new(Kind::BehindVault, text)
         }));
-        decision.warnings.extend(differing.iter().map(|it| has_other_data(&it.name)));
+        decision.caveats.extend(differing.iter().map(|it| has_other_data(&it.name)));
         Ok(decision)
     }
 
@@ -559,7 +567,8 @@ impl<'a> Judge<'a> {
         let has_other_cluster = |it: &Other| it.seen.living().is_some() && !is_member(it);
         let warning =
             |it: &Other| format!("{} still serves another cluster: join that node next", it.name);
-        decision.warnings.extend(self.others(has_other_cluster).map(warning));
+        let others = self.others(has_other_cluster).map(warning);
+        decision.caveats.extend(others.map(|text| Caveat::new(Kind::OtherMembers, text)));
         decision.endpoints = self.members_of(cluster).map(|it| it.url.clone()).collect();
         if decision.endpoints.is_empty() {
             return Err(Refusal::Unreadable(

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use holdfast_api::client::Client;
 use holdfast_api::etcdserverpb::Member;
+use holdfast_policies::outcome::{Kind, Outcome, Permit};
 use serde::Serialize;
 
 use self::steps::{START, Steps, write_files};
@@ -35,17 +36,15 @@ const OTHER_PASSWORD: &str = "etcd serves, but refuses the agent's password: its
     of the restored snapshot. Set the present password with `holdfast ctl user passwd`, logged in \
     with the one of that time, which `holdfast files extract --time` may have";
 
-/// The result of a recovery.
+/// What a recovery has done. What it has not is among the caveats.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct Outcome {
+pub struct Report {
     /// Milliseconds per step.
     pub steps: Vec<(String, i64)>,
-    /// What does not work yet; empty if all does.
-    pub pending: Vec<String>,
+
     /// The nodes that are no members yet.
     pub remaining: Vec<String>,
-    /// What could not be checked.
-    pub warnings: Vec<String>,
+
     /// The administrator's kubeconfig, if this node's API server answers.
     pub kubeconfig: Option<String>,
 }
@@ -53,7 +52,19 @@ pub struct Outcome {
 /// Is told when a step has ended, and how long it took; and of events within a step.
 pub type Progress<'a> = &'a (dyn Fn(&str, Option<i64>) + Sync);
 
+/// What a recovery is carried out with.
+#[derive(Clone, Copy)]
+pub struct Mandate<'a> {
+    /// Allows the change.
+    pub permit: &'a Permit,
+    /// Gets what does not work, or cannot be checked.
+    pub outcome: &'a Outcome,
+    /// Is told of each step.
+    pub progress: Progress<'a>,
+}
+
 struct Run<'a> {
+    permit: &'a Permit,
     recovery: Recovery,
     steps: Steps<'a>,
     /// Why the joining member does not run. `grow` passes on only a text.
@@ -76,11 +87,11 @@ impl Recovery {
     ///
     /// # Errors
     /// A step has failed. Running the recovery again continues it.
-    pub async fn execute(mut self, progress: Progress<'_>) -> Result<Outcome, RecoverError> {
-        let mut steps = Steps::begin(&mut self.survey.node, self.survey.request.now_ms, progress);
+    pub async fn execute(mut self, mandate: Mandate<'_>) -> Result<Report, RecoverError> {
+        let mut steps = Steps::begin(&mut self.survey.node, self.survey.request.now_ms, mandate);
         let survey = &self.survey;
         steps.pull_images(&survey.node.prepared, &survey.checks, survey.kubeadm.as_ref()).await?;
-        let mut run = Run { recovery: self, steps, failure: None };
+        let mut run = Run { permit: mandate.permit, recovery: self, steps, failure: None };
         run.replace().await?;
         if run.start_etcd().await? {
             let survey = &run.recovery.survey;
@@ -101,7 +112,7 @@ impl Run<'_> {
         if way != Way::Keep {
             self.steps.journal.protect_data(&place)?;
             self.steps.journal.way = Some((way, plan.revision));
-            self.steps.journal.has_moment = survey.request.has_moment;
+            self.steps.journal.goes_back = survey.request.goes_back;
             self.steps.journal.differing.clear();
         }
         let Recovery { survey, restarts_etcd, .. } = &mut self.recovery;
@@ -113,11 +124,9 @@ impl Run<'_> {
         let now_ms = survey.request.now_ms;
         match way {
             Way::Restore => {
-                let legacy =
-                    holdfast_policies::outcome::Outcome::new(true).permit().map_err(failed)?;
                 let restored =
-                    crate::member::restore::restore(&survey.state, restore, now_ms, &legacy);
-                restored.await.map_err(failed)?.legacy();
+                    crate::member::restore::restore(&survey.state, restore, now_ms, self.permit);
+                self.steps.outcome.take(restored.await.map_err(failed)?);
                 self.steps.done("restored");
             }
             Way::Survivor => {
@@ -133,7 +142,7 @@ impl Run<'_> {
                 let bump = BumpDecision::decide(BumpChoice::Auto, revision, mark, is_kubernetes);
                 let spec = RebuildSpec { bump_to: bump.map_err(failed)?.to, ..spec };
                 local::restore(salvaged, spec, place, now_ms).await?;
-                self.steps.outcome.pending.extend(survey.damage.as_ref().and_then(Damage::pending));
+                self.steps.leave(survey.damage.as_ref().and_then(Damage::pending));
                 self.steps.done("made a new cluster");
             }
             Way::Join if !decision.keeps_data => {
@@ -170,21 +179,21 @@ impl Run<'_> {
             Ok(Some(members)) => {
                 self.check_data_is_served().await?;
                 let known = self.recovery.survey.situation.others.iter().map(|it| it.name.clone());
-                self.steps.outcome.remaining =
+                self.steps.report.remaining =
                     known.filter(|name| members.iter().all(|it| it.name != *name)).collect();
-                self.steps.outcome.remaining.sort();
-                self.steps.outcome.remaining.dedup();
+                self.steps.report.remaining.sort();
+                self.steps.report.remaining.dedup();
                 self.steps.done("etcd serves");
                 if may_wait {
                     self.compare_data(&members).await?;
                 }
                 let survey = &self.recovery.survey;
-                self.steps.outcome.pending.extend(survey.alarm(survey.local_url(), None).await);
+                self.steps.leave(survey.alarm(survey.local_url(), None).await);
                 Ok(true)
             }
             Err(error) if may_wait => {
                 let advice = self.advice_without_quorum();
-                self.steps.outcome.pending.push(format!("{error}; {advice}"));
+                self.steps.outcome.add(Kind::NodeUnfinished, format!("{error}; {advice}"));
                 Ok(false)
             }
             Err(error) => Err(error),
@@ -240,15 +249,12 @@ impl Run<'_> {
             }
         }
         let Some(first) = differing.first() else {
-            self.steps
-                .outcome
-                .warnings
-                .extend(agreement::not_compared(&unknown).filter(|_| !has_equal));
+            self.steps.outcome.extend(agreement::not_compared(&unknown).filter(|_| !has_equal));
             return Ok(());
         };
         let names = differing.join(", ");
         if has_equal {
-            self.steps.outcome.pending.push(has_other_data(&names));
+            self.steps.outcome.extend([has_other_data(&names)]);
             return Ok(());
         }
         self.steps.journal.differing.clone_from(&differing);

@@ -1,10 +1,12 @@
 //! The plan of a recovery: the way, every file that is written, and what the operator should know.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
 use holdfast_api::client::Client;
+use holdfast_policies::choice::Holder;
+use holdfast_policies::outcome::{Caveat, Kind, Noted};
 use holdfast_vault::Vault;
 use holdfast_vault::proto::{HighWater, NodeFiles};
 use serde::Serialize;
@@ -30,7 +32,7 @@ use crate::recover::look::survey::Survey;
 use crate::recover::machine::probe::connection;
 use crate::recover::machine::services::{Services, processes};
 use crate::recover::{RecoverError, failed};
-use crate::support::note::WARNING;
+
 use crate::support::text;
 
 /// What will be done, for people and programs.
@@ -62,8 +64,6 @@ pub struct Plan {
     pub files: Vec<PlannedFile>,
     /// The files that are removed.
     pub removed_files: Vec<String>,
-    /// What the operator should know.
-    pub warnings: Vec<String>,
 }
 
 /// A file or a link that is written.
@@ -102,11 +102,6 @@ pub(super) fn planned_files(
 }
 
 impl Survey {
-    /// The warning that the recovered node will have no agent, if that is so.
-    pub fn no_backups(&self) -> Option<&str> {
-        self.node.prepared.no_backups.as_deref()
-    }
-
     /// Completes the files for the way that was chosen, and makes the plan.
     ///
     /// # Errors
@@ -115,7 +110,7 @@ impl Survey {
         mut self,
         vault: &Vault,
         decision: Decision,
-    ) -> Result<Recovery, RecoverError> {
+    ) -> Result<Noted<Recovery>, RecoverError> {
         let decision = self.with_damage(decision)?;
         let way = decision.way;
         let stays = way == Way::Keep && matches!(self.situation.local, Seen::Serving(_));
@@ -127,7 +122,8 @@ impl Survey {
         {
             return Err(RecoverError::Unfit(alarm));
         }
-        let of_data = self.check_data(way).await?;
+        let mut caveats = self.of_state.when_restored(self.restores(way));
+        caveats.extend(decision.caveats.iter().cloned().chain(self.check_data(way).await?));
         let is_needed = self.node.unfinished.is_some()
             || !stays
             || !self.node.prepared.works(self.request.now_ms).await;
@@ -165,26 +161,30 @@ impl Survey {
             steps: Vec::new(),
             files: Vec::new(),
             removed_files: node.files.removed.iter().filter(|_| is_needed).cloned().collect(),
-            warnings: decision.warnings.clone(),
         };
         if let Some(damage) = &self.damage {
             plan.members[0].1 = damage.to_string();
         }
-        plan.warnings.extend(of_data);
         if is_needed {
             plan.files = planned_files(node, binary)?;
             plan.steps = self.steps(&decision, &restore, restarts_etcd);
-            plan.warnings.extend(self.warnings(way, &restore));
-        } else if let Some(agent) = &self.agent {
-            plan.warnings.extend(agent.stoppage().await);
+            caveats.extend(self.caveats_of_change(way, &restore));
         } else {
-            plan.warnings.extend(node.no_backups.clone());
+            caveats.extend(node.caveats_of_agent(self.agent.as_ref()).await);
+            caveats.extend(agreement::lacking(&self.situation));
         }
-        plan.warnings.extend(agreement::lacking(&self.situation).filter(|_| !is_needed));
-        if is_of_file {
-            plan.warnings.extend(file::unused(&self.situation, way));
-        }
-        Ok(Recovery { plan, survey: self, decision, restore, high_water, restarts_etcd })
+        caveats.extend(file::unused(&self.situation, way).filter(|_| is_of_file));
+        let answers = self.request.answers();
+        let recovery =
+            Recovery { plan, survey: self, decision, restore, high_water, restarts_etcd };
+        Ok(Noted::new(recovery).with(caveats).answered_by(&answers))
+    }
+
+    /// Whether the node gets the vault's state, from this run or from the one that it continues.
+    fn restores(&self, way: Way) -> bool {
+        let earlier = self.node.unfinished.as_ref().and_then(|run| run.way);
+        let is_continued = way == Way::Keep && self.situation.is_placed;
+        way == Way::Restore || is_continued && matches!(earlier, Some((Way::Restore, _)))
     }
 
     /// A decision from the situation alone does not know that this node's files are damaged.
@@ -193,22 +193,26 @@ impl Survey {
         Ok(if starts_on_data && self.damage.is_some() { self.decide(&[])? } else { decision })
     }
 
-    /// Refuses a way that loses writes or goes on with wrong records. Returns the warnings.
-    async fn check_data(&self, way: Way) -> Result<Vec<String>, RecoverError> {
+    /// Refuses a way that gives up a member's writes, or goes on with wrong records.
+    async fn check_data(&self, way: Way) -> Result<Vec<Caveat>, RecoverError> {
         let (of_records, questions) = (self.check_records(way).await, self.questions(way));
         // One flag answers all questions, so all are asked at once.
-        if !questions.is_empty() {
+        if of_records.is_err() || questions.iter().any(|(holder, _)| *holder == Holder::Member) {
+            let questions = questions.into_iter().map(|(_, text)| text);
             let all = of_records.err().map(|error| error.to_string()).into_iter().chain(questions);
             return Err(RecoverError::Unfit(Vec::from_iter(all).join(".\n")));
         }
-        let warnings = [self.warn_of_damage(way), of_records?];
-        let mut warnings = Vec::from_iter(warnings.into_iter().flatten());
+        // What a store has against a restore is among the caveats of the state.
+        let of_stores = questions.into_iter().filter(|_| way != Way::Restore);
+        let mut all =
+            Vec::from_iter(of_stores.map(|(_, it)| Caveat::new(Kind::NewerThanMember, it)));
+        all.extend([self.partial_salvage(way), of_records?].into_iter().flatten());
         if way == Way::Survivor {
-            warnings.extend(self.warn_of_survivor());
+            all.extend(self.caveats_of_survivor());
         } else {
             self.forget_rescued();
         }
-        Ok(warnings)
+        Ok(all)
     }
 
     /// A cluster with an alarm answers reads, and refuses every write. A restart does not help.
@@ -300,7 +304,9 @@ impl Survey {
         };
         let (vault, selected, size) = (vault.store().address(), &self.selected, self.state.size());
         let snapshot = PlannedSnapshot { vault, selected, facts: &facts, high_water, size };
-        RestorePlan::make(&snapshot, &request, &host).map(|it| it.legacy()).map_err(failed)
+        // Its caveats are for an operator who starts the member. Here the node's own settings name
+        // the directories, and `caveats_of_change` has the quota.
+        Ok(RestorePlan::make(&snapshot, &request, &host).map_err(failed)?.peek().clone())
     }
 
     fn steps(
@@ -331,46 +337,51 @@ impl Survey {
         self.node.prepared.steps_around(steps, &self.checks, self.agent.as_ref(), restarts_etcd)
     }
 
-    fn warnings(&self, way: Way, restore: &RestorePlan) -> Vec<String> {
+    fn caveats_of_change(&self, way: Way, restore: &RestorePlan) -> Vec<Caveat> {
         let node = &self.node.prepared;
-        let mut all = [&node.warnings[..], &self.checks.warnings()].concat();
-        // legacy: unless Keep or Join, the warnings of `selected` were added here.
-        let quota = restore.quota.caveat(restore.database_bytes).filter(|_| way != Way::Keep);
-        all.extend(quota.map(|it| it.text().to_owned()));
+        let mut all = Vec::from_iter(node.caveats.iter().cloned().chain(self.checks.caveats()));
+        all.extend(restore.quota.caveat(restore.database_bytes).filter(|_| way != Way::Keep));
         let (layout, was) =
             (node.layout(), self.kubeadm.as_ref().and_then(|it| minor(it.version())));
         if let Some((now, was)) = layout.api_server().and_then(|it| minor(&it.image)).zip(was)
             && now != was
         {
-            all.push(format!(
+            let text = format!(
                 "the {}'s data is of Kubernetes 1.{was}, the manifests of 1.{now}",
                 node.origin
-            ));
+            );
+            all.push(Caveat::new(Kind::NodeUnfinished, text));
         }
         if self.contents.is_kubernetes
             && layout.api_server().is_none()
             && way != Way::Keep
             && way != Way::Join
         {
-            all.push(
-                "afterwards, run `holdfast recover --stop` and then `holdfast recover` on each \
-                 API server that has kept running: it caches the old data"
-                    .to_owned(),
-            );
+            let text = "afterwards, run `holdfast recover --stop` and then `holdfast recover` on each \
+                 API server that has kept running: it caches the old data";
+            all.push(Caveat::new(Kind::FurtherNode, text));
         }
         if matches!(way, Way::Restore | Way::Survivor) && restore.bump.to.is_none() {
-            all.push(
-                "afterwards, restart etcd's clients: one that has seen a lost revision would miss changes"
-                    .to_owned(),
-            );
+            let text = "afterwards, restart etcd's clients: one that has seen a lost revision would \
+                 miss changes";
+            all.push(Caveat::new(Kind::RevisionNotRaised, text));
         }
-        let mut seen = BTreeSet::new();
-        all.retain(|it| seen.insert(it.clone()));
+
         all
     }
 }
 
 impl Prepared {
+    /// For a node that works, and is left as it is: what its backups lack.
+    pub(super) async fn caveats_of_agent(&self, agent: Option<&Agent>) -> Vec<Caveat> {
+        let is_of_agent =
+            |it: &&Caveat| matches!(it.kind(), Kind::AgentLost | Kind::AgentNotStarted);
+        match agent {
+            Some(agent) => Vec::from_iter(agent.stoppage(&self.files.disk).await),
+            None => self.caveats.iter().filter(is_of_agent).cloned().collect(),
+        }
+    }
+
     /// A second manifest would start etcd with the old members or another data directory.
     pub(super) fn check_single_etcd_manifest(&self) -> Result<(), RecoverError> {
         let runs_etcd = |path: &&String| {
@@ -533,6 +544,6 @@ impl fmt::Display for Plan {
             write!(f, "\n\nFiles; `holdfast undo` puts back what is replaced:")?;
             print_files(f, &self.files, &self.removed_files)?;
         }
-        self.warnings.iter().try_for_each(|warning| write!(f, "\n{WARNING}{warning}"))
+        Ok(())
     }
 }

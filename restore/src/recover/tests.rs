@@ -383,7 +383,7 @@ fn a_copy_of_a_manifest_does_not_come_back_and_one_of_etcd_is_refused() {
     let machine = Machine::with(&[(own, &manifest("new")), (copy, &manifest("old"))]);
     let stored = machine.collect();
     let node = Prepared::combine(Disk::empty(), "cp1", Some(stored.clone()), None, None);
-    assert!(node.files.changed().eq([own]) && node.warnings.concat().contains(copy));
+    assert!(node.files.changed().eq([own]) && node.caveats[0].text().contains(copy));
     assert_eq!(&*stored.node, "new");
     node.check_single_etcd_manifest().unwrap();
     let refusal = machine.plan(&stored, None, None).check_single_etcd_manifest().unwrap_err();
@@ -425,7 +425,7 @@ fn files_of_an_older_agent_give_neither_a_promise_nor_an_alarm() {
     let stored =
         NodeFiles { host: String::new(), omitted, ..collected(&[UNIT, (SETTINGS, CONFIGURED)]) };
     let mut warnings = findings::of_files(&Machine::with(&[]).plan(&stored, None, None), 0);
-    warnings.retain(|finding| finding.weight().1 == findings::ForRecover::Warning);
+    warnings.retain(|finding| matches!(finding.weight().1, findings::ForRecover::Caveat(_)));
     assert!(warnings[0].advice().contains("modes of directories"), "{warnings:?}");
     let nodes = StoredNodes { current: vec![stored], unreadable: Vec::new() };
     let found = Coverage::judge(&nodes, &Facts::default(), &[], 0);

@@ -1,13 +1,14 @@
 //! The output of a run that changes the machine. The run goes on if its terminal is lost, and its
 //! result can then be read in a file.
 
-use crate::cli::terminal::fit;
+use crate::cli::output::Stream;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::recover::journal::FOLDER;
 use holdfast_vault::ownership::create_private_folders;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Write};
-use std::os::fd::AsFd;
+
 use std::path::Path;
 use std::sync::Arc;
 
@@ -27,17 +28,21 @@ impl Transcript {
         ))
     }
 
-    /// Writes a line only to the file.
-    pub(super) fn note(&self, text: &str) {
+    /// Writes to the file what the command prints at its end.
+    pub(super) fn end(&self, outcome: &Outcome, error: Option<&anyhow::Error>) {
+        outcome.caveats().iter().for_each(|caveat| self.note(&caveat.line()));
+        error.inspect(|error| self.note(&crate::cli::describe(error)));
+    }
+
+    fn note(&self, text: &str) {
         if let Some(mut file) = self.0.as_ref() {
             let _ = writeln!(file, "{text}");
         }
     }
 
-    pub(super) fn print(&self, mut stream: impl Write + AsFd, text: impl Display) {
+    pub(super) fn print(&self, stream: Stream, text: impl Display) {
         let text = text.to_string();
         self.note(&text);
-        let fitted = fit(&stream, text);
-        let _ = writeln!(stream, "{fitted}");
+        stream.sentence(text);
     }
 }

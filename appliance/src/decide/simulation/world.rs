@@ -325,7 +325,7 @@ impl World {
             lost.extend((site.len()..SITE).map(|gone| format!("m{gone}")));
         }
         let number = self.new_id();
-        let order = Some(Order { number, source, lost });
+        let order = Some(Order { number, source, lost, accepts_partial: false });
         let promise = Promise { lineage: self.vault.lineage.clone(), nonce: number, order };
         let node = &mut self.nodes[index];
         (node.state.record, node.progress, node.is_asking) =

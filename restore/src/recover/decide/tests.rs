@@ -41,7 +41,7 @@ fn situation(words: &[&str]) -> Situation {
         revision: VAULT,
         cluster_id: 7,
         former_ids: BTreeSet::new(),
-        has_moment: false,
+        goes_back: false,
         join: None,
         is_placed: false,
         keeps_survivor: false,
@@ -73,6 +73,22 @@ fn each_emergency_has_its_way() {
         let found = decided.map_or_else(|it| format!("{it:?}"), |it| format!("{:?}", it.way));
         assert!(found.starts_with(expected), "{words}, lost {lost:?}: {found}");
     }
+}
+
+#[test]
+fn a_cluster_that_serves_less_than_the_vault_is_no_success() {
+    let caveats = |revision| {
+        decide(&Situation { revision, ..situation(&["q", "q", "q"]) }, &[]).unwrap().caveats
+    };
+    assert_eq!(caveats(200), []);
+    assert!(matches!(&caveats(201)[..], [it] if it.kind() == Kind::BehindVault && it.stops()));
+}
+
+#[test]
+fn an_empty_cluster_is_a_remaining_step_only_beside_a_node_that_has_its_data() {
+    let is_note = |words: &[&str]| decide(&situation(words), &[]).unwrap().caveats[0].is_note();
+    assert!(is_note(&["e", "e", "e"]));
+    assert!(!is_note(&["q", "q", "e"]));
 }
 
 #[test]
@@ -193,7 +209,7 @@ fn a_node_does_not_start_beside_members_with_its_ids_and_other_records() {
         let decision = decide(&it, &[]).unwrap();
         assert!(decision.way == Way::Join && decision.reason.contains("only this node has"));
         let decision = decide(&with(&[local, "q", "q"], [Some(false), Some(true)]), &[]).unwrap();
-        assert!(decision.way == Way::Keep && decision.warnings == [has_other_data("cp2")]);
+        assert!(decision.way == Way::Keep && decision.caveats == [has_other_data("cp2")]);
     }
     let way = |it: &Situation| decide(it, &["cp3".into()]).map(|it| it.way);
     assert_eq!(way(&with(&["110", "100", "-"], [Some(false), None])), Ok(Way::Survivor));
@@ -251,9 +267,9 @@ proptest! {
     fn a_new_cluster_begins_beside_no_other_and_loses_least(
         words in prop::array::uniform3(prop::sample::select(&STATES[..])),
         lost in prop::sample::subsequence(vec!["cp2".to_owned(), "cp3".to_owned()], 0..=2),
-        has_moment: bool,
+        goes_back: bool,
     ) {
-        let situation = Situation { has_moment, ..situation(&words) };
+        let situation = Situation { goes_back, ..situation(&words) };
         let best = match decide(&situation, &lost).map(|it| it.way) {
             Ok(Way::Restore) => VAULT,
             Ok(Way::Survivor) => situation.local.related().unwrap().revision,
@@ -263,9 +279,9 @@ proptest! {
         for (other, word) in situation.others.iter().zip(&words[1..]) {
             prop_assert!(!["q", "?"].contains(word));
             prop_assert!(!["-", "f"].contains(word) || lost.contains(&other.name));
-            prop_assert!(!has_moment || other.seen.related().is_none());
+            prop_assert!(!goes_back || other.seen.related().is_none());
         }
         let all = situation.others.iter().map(|it| &it.seen).chain([&situation.local]);
-        prop_assert!(has_moment || all.filter_map(Seen::related).all(|it| it.revision <= best));
+        prop_assert!(goes_back || all.filter_map(Seen::related).all(|it| it.revision <= best));
     }
 }

@@ -9,6 +9,7 @@ mod identity;
 
 use std::fmt;
 
+use holdfast_policies::outcome::{Kind, Noted, Permit};
 use holdfast_vault::Vault;
 use holdfast_vault::proto::Member;
 use serde::Serialize;
@@ -31,7 +32,7 @@ use crate::recover::plan::{
     PlannedFile, files_from, planned_files, print_files, source_title, state_from,
 };
 use crate::recover::{RecoverError, cannot, failed};
-use crate::support::note::WARNING;
+
 use crate::support::text;
 use actions::Action;
 
@@ -54,8 +55,6 @@ pub struct DistributionPlan {
     pub removed_files: Vec<String>,
     /// The steps that are left to the operator.
     pub steps: Vec<String>,
-    /// What the operator should know.
-    pub warnings: Vec<String>,
 }
 
 /// A plan with all that carrying it out needs.
@@ -74,7 +73,7 @@ pub struct Preparation {
     join: Option<String>,
     /// Those in the vault's state.
     members: Vec<Member>,
-    has_moment: bool,
+    goes_back: bool,
     now_ms: i64,
     /// The state, the file for it and the revision that it is raised to; `None` without a reset.
     snapshot: Option<(StateReader, String, Option<i64>)>,
@@ -83,7 +82,7 @@ pub struct Preparation {
 /// The way and the revision of an interrupted run whose data stays, because the server may have
 /// taken writes. If the vault has more by now, only a server that `works` can have given it that.
 fn placed(run: &Journal, way: (Way, i64), request: &Request, works: bool) -> Option<(Way, i64)> {
-    let is_newest = !run.has_moment && !request.has_moment;
+    let is_newest = !run.goes_back && !request.goes_back;
     run.way.filter(|own| run.is_placed && (*own == way || own.0 == way.0 && is_newest && works))
 }
 
@@ -101,9 +100,12 @@ async fn choose_actions(
     let way = if restores { (Way::Restore, revision) } else { (Way::Join, 0) };
     let works = guards::works(prepared, server).await;
     if let Some(placed) = unfinished.as_ref().and_then(|run| placed(run, way, request, works)) {
-        prepared.warnings.extend(restores.then(|| {
-            format!("an earlier run has restored revision {}, and this one goes on", placed.1)
-        }));
+        prepared.note(
+            Kind::NodeUnchecked,
+            restores.then(|| {
+                format!("an earlier run has restored revision {}, and this one goes on", placed.1)
+            }),
+        );
         return (Some(placed), vec![Action::Stop, Action::Start], None);
     }
     let time = text::file_time(request.now_ms);
@@ -134,18 +136,18 @@ impl Preparation {
     /// The token is missing, or the vault cannot be read.
     pub async fn plan(
         vault: &mut Vault,
-        mut selected: Selected,
+        selected: Noted<Selected>,
         (mut node, program): (Node, &'static str),
         request: &Request,
-    ) -> Result<Preparation, RecoverError> {
+    ) -> Result<Noted<Preparation>, RecoverError> {
         if request.keeps_survivor {
             let text = format!(
                 "{program} continues from its own data by `{program} server --cluster-reset`"
             );
             return Err(RecoverError::Unfit(text));
         }
-        let (state, contents) =
-            lineages::read_state(vault, &mut selected, request.has_moment).await?;
+        let (selected, of_state, (state, contents)) =
+            lineages::read_state(vault, selected, request.goes_back).await?;
         node.check_earlier_files(request, &state.reader.facts(), &contents).await?;
         let (prepared, selected) = (&mut node.prepared, &selected);
         let server = prepared
@@ -176,7 +178,8 @@ impl Preparation {
         let binary = agent.as_ref().and_then(|agent| agent.binary.as_deref());
         let binary = binary.map(|path| destination(&prepared.files.disk, path)).transpose()?;
         files.extend(binary.map(|path| PlannedFile { path, replaces: false }));
-        let notes = Vec::new() /* legacy: the warnings of `selected` */;
+        let noted = Noted::new(()).with(of_state.when_restored(restores));
+        let noted = noted.with(prepared.caveats.clone()).with(checks.caveats());
         let plan = DistributionPlan {
             distribution: program,
             files_from: files_from(prepared),
@@ -186,9 +189,8 @@ impl Preparation {
             files,
             removed_files: prepared.files.removed.iter().cloned().collect(),
             steps: actions.iter().flat_map(|action| action.lines(prepared, &server)).collect(),
-            warnings: [prepared.warnings.clone(), checks.warnings(), notes].concat(),
         };
-        Ok(Preparation {
+        Ok(noted.answered_by(&request.answers()).map(|()| Preparation {
             plan,
             node,
             server,
@@ -198,17 +200,17 @@ impl Preparation {
             way,
             join,
             members,
-            has_moment: request.has_moment,
+            goes_back: request.goes_back,
             now_ms: request.now_ms,
             snapshot: path.map(|path| (state, path, bump_to)),
-        })
+        }))
     }
 
     /// Writes the files and the snapshot. An undo also takes the printed steps back.
     ///
     /// # Errors
     /// See [`RecoverError`].
-    pub async fn execute(mut self) -> Result<(), RecoverError> {
+    pub async fn execute(mut self, _: &Permit) -> Result<(), RecoverError> {
         let unfinished = self.node.unfinished.take();
         let mut journal = Journal::continuing(unfinished, &self.node.prepared, self.now_ms);
         if self.way.is_some() {
@@ -247,7 +249,6 @@ impl fmt::Display for DistributionPlan {
              survived may have newer writes.",
             self.distribution
         )?;
-        print_files(f, &self.files, &self.removed_files)?;
-        self.warnings.iter().try_for_each(|warning| write!(f, "\n{WARNING}{warning}"))
+        print_files(f, &self.files, &self.removed_files)
     }
 }

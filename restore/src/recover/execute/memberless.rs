@@ -2,10 +2,11 @@
 //! only once that etcd serves the cluster's data.
 
 use futures::future::join_all;
+use holdfast_policies::outcome::Noted;
 use holdfast_vault::Vault;
 
 use super::steps::Steps;
-use super::{Outcome, Progress};
+use super::{Mandate, Report};
 use crate::read::select::Selected;
 use crate::recover::RecoverError;
 use crate::recover::decide::{Seen, Way};
@@ -52,15 +53,16 @@ impl ApiServerRecovery {
     /// This machine cannot run the node, or etcd does not serve.
     pub async fn plan(
         vault: &mut Vault,
-        mut selected: Selected,
+        selected: Noted<Selected>,
         mut node: Node,
         request: &Request,
-    ) -> Result<ApiServerRecovery, RecoverError> {
-        if request.has_moment || request.keeps_survivor {
+    ) -> Result<Noted<ApiServerRecovery>, RecoverError> {
+        if request.goes_back || request.keeps_survivor {
             let text = "this node has no member of etcd, so it cannot choose the data: do that on one of etcd's nodes";
             return Err(RecoverError::Unfit(text.to_owned()));
         }
-        let (state, contents) = lineages::read_state(vault, &mut selected, false).await?;
+        let (selected, of_state, (state, contents)) =
+            lineages::read_state(vault, selected, false).await?;
         let (agent, kubeadm, checks) = node.complete(vault, request, (&state, &contents)).await?;
         let (urls, [ca, cert, key]) =
             node.prepared.layout().etcd_of_api_server().unwrap_or_default();
@@ -85,33 +87,35 @@ impl ApiServerRecovery {
             steps: Vec::new(),
             files: Vec::new(),
             removed_files: prepared.files.removed.iter().cloned().collect(),
-            warnings: prepared.no_backups.iter().cloned().collect(),
         };
-        if plan.is_needed {
+        let of_node = if plan.is_needed {
             prepared.add_keys(vault.chain(), &contents, &node.all, false).await?;
             plan.files =
                 planned_files(prepared, agent.as_ref().and_then(|agent| agent.binary.as_ref()))?;
             plan.steps = prepared.steps_around(Vec::new(), &checks, agent.as_ref(), false);
-            plan.warnings = [&prepared.warnings[..], &checks.warnings()].concat();
-        } else if let Some(agent) = &agent {
-            plan.warnings.extend(agent.stoppage().await);
-        }
-        Ok(ApiServerRecovery { plan, node, agent, kubeadm, checks, now_ms: request.now_ms })
+            prepared.caveats.iter().cloned().chain(checks.caveats()).collect()
+        } else {
+            prepared.caveats_of_agent(agent.as_ref()).await
+        };
+        let recovery =
+            ApiServerRecovery { plan, node, agent, kubeadm, checks, now_ms: request.now_ms };
+        let noted = Noted::new(recovery).with(of_state.when_restored(false)).with(of_node);
+        Ok(noted.answered_by(&request.answers()))
     }
 
     /// Carries it out.
     ///
     /// # Errors
     /// A step has failed. Running the recovery again continues it.
-    pub async fn execute(mut self, progress: Progress<'_>) -> Result<Outcome, RecoverError> {
-        let mut steps = Steps::begin(&mut self.node, self.now_ms, progress);
+    pub async fn execute(mut self, mandate: Mandate<'_>) -> Result<Report, RecoverError> {
+        let mut steps = Steps::begin(&mut self.node, self.now_ms, mandate);
         let (node, agent) = (&mut self.node.prepared, self.agent.as_ref());
         steps.pull_images(node, &self.checks, self.kubeadm.as_ref()).await?;
         steps.replace_files(node, agent, false).await?;
         steps.start().await?;
         steps.done("started");
         steps.finish(node, agent).await?;
-        steps.outcome.warnings.extend(node.no_backups.clone());
+
         steps.end()
     }
 }

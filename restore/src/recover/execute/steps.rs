@@ -5,9 +5,10 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use holdfast_policies::duration::millis;
+use holdfast_policies::outcome::{Kind, Outcome};
 
 use super::failures::Watch;
-use super::{Outcome, Progress};
+use super::{Mandate, Progress, Report};
 use crate::member::swap::{DirectoryOps, DurableOps};
 use crate::node::control_plane::collect::AGENT_UNIT;
 use crate::node::control_plane::files::{FileSet, Files, matches_wildcard};
@@ -41,7 +42,8 @@ const REGISTRATION: Duration = Duration::from_secs(90);
 pub(crate) struct Steps<'a> {
     pub(crate) services: Services,
     pub(crate) journal: Journal,
-    pub(crate) outcome: Outcome,
+    pub(crate) report: Report,
+    pub(crate) outcome: &'a Outcome,
     pub(crate) progress: Progress<'a>,
     pub(crate) watch: Watch<'a>,
     /// The units of the endpoint that must be started.
@@ -88,11 +90,13 @@ pub(crate) fn install_binary(
 }
 
 impl<'a> Steps<'a> {
-    pub(crate) fn begin(node: &mut Node, now_ms: i64, progress: Progress<'a>) -> Steps<'a> {
+    pub(crate) fn begin(node: &mut Node, now_ms: i64, mandate: Mandate<'a>) -> Steps<'a> {
+        let Mandate { outcome, progress, .. } = mandate;
         Steps {
             services: Services::of(&node.prepared.layout()),
             journal: Journal::continuing(node.unfinished.take(), &node.prepared, now_ms),
-            outcome: Outcome::default(),
+            report: Report::default(),
+            outcome,
             progress,
             watch: Watch::of(&node.prepared, progress),
             balancers: Vec::new(),
@@ -104,13 +108,18 @@ impl<'a> Steps<'a> {
     pub(crate) fn done(&mut self, step: &str) {
         let took_ms = millis(std::mem::replace(&mut self.step_began, Instant::now()).elapsed());
         (self.progress)(step, Some(took_ms));
-        self.outcome.steps.push((step.to_owned(), took_ms));
+        self.report.steps.push((step.to_owned(), took_ms));
     }
 
-    pub(crate) fn end(mut self) -> Result<Outcome, RecoverError> {
+    /// Records what does not work until a person has done something.
+    pub(crate) fn leave(&self, problems: impl IntoIterator<Item = impl std::fmt::Display>) {
+        problems.into_iter().for_each(|problem| self.outcome.add(Kind::NodeUnfinished, problem));
+    }
+
+    pub(crate) fn end(mut self) -> Result<Report, RecoverError> {
         self.journal.state = State::Finished;
         self.journal.save()?;
-        Ok(self.outcome)
+        Ok(self.report)
     }
 
     pub(crate) async fn pull_images(
@@ -194,9 +203,7 @@ impl<'a> Steps<'a> {
         let sysctls = node.files.writes.entries(SYSCTLS);
         write_files(node, &mut self.journal)?;
         for path in sysctls {
-            self.outcome.warnings.extend(
-                run(&["sysctl", "-q", "-p", &path]).await.err().map(|error| error.to_string()),
-            );
+            self.leave(run(&["sysctl", "-q", "-p", &path]).await.err());
         }
         install_binary(node, agent, &mut self.journal)?;
         self.done("wrote the files");
@@ -217,7 +224,7 @@ impl<'a> Steps<'a> {
         let reads = async || api.reads_secrets().await;
         match wait_for("the API server to read Secrets", ENDPOINT, reads).await {
             Ok(count) => self.done(&format!("it reads {}", text::count(count, "Secret"))),
-            Err(error) => self.outcome.pending.push(error.to_string()),
+            Err(error) => self.leave([error]),
         }
     }
 
@@ -226,7 +233,7 @@ impl<'a> Steps<'a> {
         let is_new = matches!(self.journal.way, Some((Way::Restore | Way::Survivor, _)));
         match agent.back_up_and_start(is_new).await {
             Ok(()) => self.done("backups run"),
-            Err(error) => self.outcome.pending.push(format!("backups do not run: {error}")),
+            Err(error) => self.outcome.add(Kind::AgentLost, format!("backups do not run: {error}")),
         }
     }
 
@@ -246,7 +253,7 @@ impl<'a> Steps<'a> {
                 .await??;
             self.done("the API server lists pods");
             self.watch.expect(&KUBERNETES[1..]);
-            self.outcome.kubeconfig = Some(ADMIN.to_owned());
+            self.report.kubeconfig = Some(ADMIN.to_owned());
             for (who, lease) in leases_of(node) {
                 let known = api.renewal(&lease).await.unwrap_or_default();
                 leases.push((who, lease, known));
@@ -281,7 +288,7 @@ impl<'a> Steps<'a> {
             true => self.done("kubelet and the controllers work"),
             false => failures.extend(self.watch.restarted_pods()),
         }
-        self.outcome.pending.extend(failures.iter().map(ToString::to_string));
+        self.leave(failures);
         Ok(())
     }
 }

@@ -2,14 +2,19 @@
 
 use std::path::Path;
 
-use crate::member::swap::{self, DurableOps, Place};
+use holdfast_core::database::DatabaseFacts;
+use holdfast_core::datadir;
+use holdfast_policies::outcome::{Caveat, Kind, Noted, Outcome, Permit};
+
+use crate::member::check::open_database;
+use crate::member::swap::{self, DurableOps, Place, SwapError, Undone};
 use crate::node::control_plane::collect::AGENT_UNIT;
 use crate::node::control_plane::files::Disk;
 use crate::recover::decide::Way;
 use crate::recover::files::journal::{self, Journal, Move, State, Swaps};
 use crate::recover::machine::services::{run, start_unit, stop_unit};
 use crate::recover::{RecoverError, failed};
-use crate::support::note::WARNING;
+
 use crate::support::text;
 
 const WATCHERS: &str = "The revision goes back, so clients that have watched the recovered \
@@ -19,16 +24,44 @@ const WATCHERS: &str = "The revision goes back, so clients that have watched the
 const STILL_A_MEMBER: &str = "The cluster that this node had joined still counts it as a member: \
     undo there too, or remove it with `holdfast ctl member remove`.";
 
+const OTHERS_JOINED: &str = "Undo on each node that has joined since, too.";
+
+const ONE_OF_SEVERAL: &str = "The data that is back is of one member of several. It serves only \
+    if most members have their old data, so put that back on each node that has joined since.";
+
+/// Whether the stopped member in this data directory has others beside it.
+fn has_fellows(data_dir: &Path) -> bool {
+    let facts = |db| DatabaseFacts::read(&db).ok();
+    let facts = open_database(&datadir::db_path(data_dir)).ok().and_then(facts);
+    facts.is_some_and(|facts| facts.members.len() > 1)
+}
+
+/// What remains on other nodes, given whether the data before and after the undo has any.
+fn caveat_of_others(had_fellows: bool, has_fellows: bool) -> Option<Caveat> {
+    let text = if has_fellows { ONE_OF_SEVERAL } else { OTHERS_JOINED };
+    (had_fellows || has_fellows).then(|| Caveat::new(Kind::OtherMembers, text))
+}
+
+/// Puts back the data directory that the last restore has replaced.
+///
+/// # Errors
+/// See [`SwapError`].
+pub fn undo_restore(place: &Place, now_ms: i64, _: &Permit) -> Result<Noted<Undone>, SwapError> {
+    place.check_not_running()?;
+    let had_fellows = has_fellows(&place.data_dir);
+    let undone = swap::undo(place, &mut DurableOps, now_ms)?;
+    Ok(Noted::new(undone).with(caveat_of_others(had_fellows, has_fellows(&place.data_dir))))
+}
+
 /// The last recovery on this node.
 pub struct Undo {
     journal: Journal,
-    warnings: Vec<String>,
 }
 
 impl std::fmt::Display for Undo {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let journal = &self.journal;
-        self.warnings.iter().try_for_each(|warning| writeln!(f, "{WARNING}{warning}"))?;
+
         write!(
             f,
             "This undoes the recovery of {}: it puts the node's files back",
@@ -49,7 +82,7 @@ impl std::fmt::Display for Undo {
 impl Undo {
     /// # Errors
     /// There is nothing to undo.
-    pub fn last() -> Result<Undo, RecoverError> {
+    pub fn last() -> Result<Noted<Undo>, RecoverError> {
         let text = "there is no recovery to undo on this machine; for a restore, give --data-dir";
         let mut journal =
             Journal::last(Path::new(journal::FOLDER))?.ok_or(RecoverError::Unfit(text.into()))?;
@@ -61,7 +94,9 @@ impl Undo {
             .edited(&Disk::own())
             .into_iter()
             .map(|(path, _)| format!("{path} was changed since; that change is undone too"));
-        Ok(Undo { warnings: spared.chain(edited).collect(), journal })
+        let caveats =
+            Vec::from_iter(spared.chain(edited).map(|text| Caveat::new(Kind::NodeFiles, text)));
+        Ok(Noted::new(Undo { journal }).with(caveats))
     }
 
     /// Stops the node, puts its data and its files back, and starts what ran before. A run that
@@ -69,7 +104,12 @@ impl Undo {
     ///
     /// # Errors
     /// A step has failed.
-    pub async fn execute(self, now_ms: i64) -> Result<Vec<String>, RecoverError> {
+    pub async fn execute(
+        self,
+        now_ms: i64,
+        outcome: &Outcome,
+        _: &Permit,
+    ) -> Result<Vec<String>, RecoverError> {
         let mut journal = self.journal;
         journal.state = State::Undoing;
         // The operator may have carried out the printed steps.
@@ -87,6 +127,10 @@ impl Undo {
             }
         }
         services.stop(!journal.spares_etcd).await?;
+        // k3s and rke2 move the data directory, or the folder above it.
+        let moved = journal.moves.iter().flat_map(|one| [one.from.clone(), one.from.join("etcd")]);
+        let dirs = Vec::from_iter(journal.data_dirs().into_keys().chain(moved));
+        let had_fellows = dirs.iter().any(|dir| has_fellows(dir));
         journal.undo_moves()?;
         for (dir, before) in
             journal.data_dirs().iter().filter(|(dir, _)| dir.with_file_name("").exists())
@@ -99,6 +143,10 @@ impl Undo {
                 );
             }
         }
+        outcome.extend(journal.way.and_then(|(way, _)| match way {
+            Way::Join => Some(Caveat::new(Kind::OtherMembers, STILL_A_MEMBER)),
+            _ => caveat_of_others(had_fellows, dirs.iter().any(|dir| has_fellows(dir))),
+        }));
         let (files, kept) =
             (text::count(journal.put_back()?, "file"), journal.folder.join("undone"));
         said.push(format!(
@@ -117,10 +165,7 @@ impl Undo {
                 said.extend((unit != AGENT_UNIT).then(|| format!("Started {unit}.")));
             }
         }
-        said.extend(journal.way.map(|(way, _)| match way {
-            Way::Join => STILL_A_MEMBER.to_owned(),
-            _ => format!("Undo on each node that has joined since, too. {WATCHERS}"),
-        }));
+        said.extend(journal.way.filter(|(way, _)| *way != Way::Join).map(|_| WATCHERS.to_owned()));
         journal.state = State::Undone;
         journal.save()?;
         Ok(said)

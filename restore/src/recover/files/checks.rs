@@ -7,6 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use holdfast_core::versions::EtcdVersion;
+use holdfast_policies::outcome::{Caveat, Kind};
 
 use super::findings::{Finding, ForRecover, of_files};
 use super::journal::destination;
@@ -87,9 +88,12 @@ impl Checks {
         if text.is_empty() { Ok(()) } else { Err(RecoverError::Unfit(text)) }
     }
 
-    pub(crate) fn warnings(&self) -> Vec<String> {
-        let said = self.findings.iter().filter(|(weight, _)| *weight != ForRecover::Nothing);
-        said.map(|(_, text)| text.clone()).collect()
+    pub(crate) fn caveats(&self) -> impl Iterator<Item = Caveat> {
+        self.findings.iter().filter_map(|(weight, text)| match weight {
+            ForRecover::Caveat(kind) => Some(Caveat::new(*kind, text)),
+            ForRecover::Unfinishable => Some(Caveat::new(Kind::NodeUnchecked, text)),
+            ForRecover::Nothing | ForRecover::Refusal => None,
+        })
     }
 
     fn add(&mut self, found: impl IntoIterator<Item = Finding>) {
@@ -100,8 +104,8 @@ impl Checks {
         self.add(texts.into_iter().map(Finding::Machine));
     }
 
-    fn warn(&mut self, texts: impl IntoIterator<Item = String>) {
-        self.add(texts.into_iter().map(Finding::Doubt));
+    fn warn(&mut self, kind: Kind, texts: impl IntoIterator<Item = String>) {
+        self.add(texts.into_iter().map(|text| Finding::Doubt(kind, text)));
     }
 
     /// What k3s and rke2 need, and check only when they start.
@@ -163,7 +167,10 @@ impl Checks {
         let images = Vec::from_iter(layout.pods.iter().map(|(_, command)| command.image.clone()));
         match missing_images(&socket, images).await {
             Some(missing) => self.missing_images = missing,
-            None => self.warn(["without crictl or ctr, the images were not checked".into()]),
+            None => self.warn(
+                Kind::NodeUnchecked,
+                ["without crictl or ctr, the images were not checked".into()],
+            ),
         }
     }
 
@@ -172,20 +179,28 @@ impl Checks {
         let Some((host, _)) = server else { return };
         let found = addresses(&host);
         let list = Vec::from_iter(found.iter().map(ToString::to_string)).join(", ");
-        self.warn(match &found[..] {
-            [] => Some(format!("the control-plane endpoint {host} does not resolve here")),
-            [only] if is_virtual(&node.files, &node.layout(), *only) => None,
-            [only] if is_local(*only) && !node.old_addresses.is_empty() && host == list => Some(
+        let (kind, text) = match &found[..] {
+            [] => (
+                Kind::NodeUnchecked,
+                format!("the control-plane endpoint {host} does not resolve here"),
+            ),
+            [only] if is_virtual(&node.files, &node.layout(), *only) => return,
+            [only] if is_local(*only) && !node.old_addresses.is_empty() && host == list => (
+                Kind::AddressChanged,
                 "the cluster has no control-plane endpoint, so its workers still call the old \
                  address: change `server` in /etc/kubernetes/kubelet.conf on each"
                     .to_owned(),
             ),
-            _ if found.iter().copied().any(is_local) => None,
-            _ => Some(format!(
-                "the control-plane endpoint {host} leads to {list}, which is not this machine; that \
-                 must be a load balancer or a node that works"
-            )),
-        });
+            _ if found.iter().copied().any(is_local) => return,
+            _ => (
+                Kind::NodeUnchecked,
+                format!(
+                    "the control-plane endpoint {host} leads to {list}, which is not this machine; \
+                 that must be a load balancer or a node that works"
+                ),
+            ),
+        };
+        self.warn(kind, [text]);
     }
 
     async fn etcd_program(&mut self, etcd: &Etcd) {
@@ -203,7 +218,9 @@ impl Checks {
             Err(_) if !program.is_file() && installed(&etcd.command.program).is_none() => {
                 self.refuse([format!("{} is not installed", program.display())]);
             }
-            Err(_) => self.warn([format!("{} tells no version", program.display())]),
+            Err(_) => {
+                self.warn(Kind::NodeUnchecked, [format!("{} tells no version", program.display())])
+            }
         }
     }
 
@@ -235,8 +252,7 @@ impl Checks {
         }
         for user in users {
             if is_absent(&user).await {
-                self.warn([format!(
-                    "this machine lacks the user {}: create it first, or its files get another owner and its scripts do not run",
+                self.warn(Kind::NodeUnfit, [format!("this machine lacks the user {}: create it first, or its files get another owner and its scripts do not run",
                     user.escape_debug()
                 )]);
             }
@@ -249,6 +265,7 @@ impl Checks {
             destination(&node.files.disk, path).is_ok_and(|real| real.is_symlink())
         };
         self.warn(
+            Kind::NodeFiles,
             node.files
                 .writes
                 .0
@@ -256,7 +273,7 @@ impl Checks {
                 .filter(is_link)
                 .map(|path| format!("the link {path} becomes a plain file")),
         );
-        self.warn(node.layout().duplicates.iter().map(|path| duplicate(path)));
+        self.warn(Kind::NodeUnfit, node.layout().duplicates.iter().map(|path| duplicate(path)));
         self.refuse(super::folders::absent_mounts(node));
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_kube::providers::Providers;
+use holdfast_policies::outcome::Kind;
 use holdfast_vault::proto::{NodeFiles, OmittedFile};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -50,7 +51,7 @@ pub(crate) enum Finding {
     /// This machine cannot run k3s or rke2 yet.
     Prerequisite(String),
     /// Something on this machine that the operator should check.
-    Doubt(String),
+    Doubt(Kind, String),
 }
 
 /// Why a file is missing.
@@ -75,8 +76,8 @@ pub(crate) enum ForStatus {
 #[derive(PartialEq, Eq)]
 pub(crate) enum ForRecover {
     Nothing,
-    Warning,
-    /// A warning beside printed steps, and a refusal to carry them out.
+    Caveat(Kind),
+    /// A note beside printed steps, and a refusal to carry them out.
     Unfinishable,
     Refusal,
 }
@@ -84,10 +85,12 @@ pub(crate) enum ForRecover {
 impl Finding {
     pub(crate) fn weight(&self) -> (ForStatus, ForRecover) {
         use {ForRecover as Recover, ForStatus as Status};
+        let unchecked = Recover::Caveat(Kind::NodeUnchecked);
         match self {
-            Finding::Omitted(file) if file.is_vault_key => (Status::Nothing, Recover::Warning),
-            Finding::Omitted(_) | Finding::Invalid(..) => (Status::Missing, Recover::Warning),
-            Finding::OldAgent | Finding::Wrapper(_) => (Status::NotCovered, Recover::Warning),
+            Finding::Omitted(file) if file.is_vault_key => (Status::Nothing, unchecked),
+            Finding::Omitted(_) => (Status::Missing, unchecked),
+            Finding::Invalid(..) => (Status::Missing, Recover::Caveat(Kind::NodeUnfit)),
+            Finding::OldAgent | Finding::Wrapper(_) => (Status::NotCovered, unchecked),
             Finding::Excluded(_)
             | Finding::SecondEtcd
             | Finding::AppArmor(_)
@@ -102,13 +105,13 @@ impl Finding {
                     Need::Required => Recover::Refusal,
                     // kubeadm has asked for it already if a certificate is due.
                     Need::Signing => Recover::Nothing,
-                    _ => Recover::Warning,
+                    _ => unchecked,
                 },
             ),
             Finding::Fault(_) => (Status::Missing, Recover::Refusal),
             Finding::PossibleFault(_) | Finding::Machine(_) => (Status::Nothing, Recover::Refusal),
             Finding::Prerequisite(_) => (Status::Nothing, Recover::Unfinishable),
-            Finding::Doubt(_) => (Status::Nothing, Recover::Warning),
+            Finding::Doubt(kind, _) => (Status::Nothing, Recover::Caveat(*kind)),
         }
     }
 
@@ -159,7 +162,7 @@ impl Finding {
             | Finding::PossibleFault(text)
             | Finding::Machine(text)
             | Finding::Prerequisite(text)
-            | Finding::Doubt(text) => text.clone(),
+            | Finding::Doubt(_, text) => text.clone(),
             _ => format!("it needs {}", self.lack("this node")),
         }
     }

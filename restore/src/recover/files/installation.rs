@@ -4,22 +4,22 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use holdfast_policies::document::read_variables;
+use holdfast_policies::outcome::{Caveat, Kind};
 use holdfast_vault::store::{Address, Environment, locate};
 use zeroize::Zeroizing;
 
 use super::journal;
-use super::prepare::Prepared;
+use super::prepare::{Prepared, is_called};
 use crate::node::control_plane::collect::{AGENT_UNIT, agent_setting, hook_paths};
 use crate::node::control_plane::files::{Files, Planned, absolute, private_file, resolve};
 use crate::node::control_plane::layout::{Layout, MANIFESTS};
-use crate::node::control_plane::unit::{OWN_UNITS, Unit, is_packaged};
+use crate::node::control_plane::unit::{OWN_UNITS, Unit, is_enabled, is_packaged};
 use crate::recover::machine::services::run;
 use crate::recover::{RecoverError, cannot};
 
 /// Where the agent's configuration is, unless its unit says otherwise.
 pub const AGENT_CONFIG: &str = "/etc/holdfast/agent.yaml";
-/// How the warning about a node without an agent begins.
-pub const NO_BACKUPS: &str = "this recovery starts no backups";
+
 /// The binary's path in the shipped unit.
 const BINARY: &str = "/usr/local/bin/holdfast";
 const UNIT: &str = include_str!("../../../../systemd/holdfast-agent.service");
@@ -124,7 +124,7 @@ impl Agent {
         Ok(Agent { config: config.to_owned(), has_unit, binary })
     }
 
-    /// The agent of a recovered node. If there can be none, the node gets a warning.
+    /// The agent of a recovered node. If there can be none, the node gets a caveat.
     pub(crate) fn of(
         node: &mut Prepared,
         supply: Option<&Supply>,
@@ -139,7 +139,7 @@ impl Agent {
                 }
                 false => "a file names no vault; run `holdfast setup` afterwards",
             };
-            warn_of_no_backups(node, advice);
+            note_no_backups(node, Kind::AgentNotStarted, advice);
             return Ok(None);
         };
         let in_pod = stored.is_some_and(|it| it.files.iter().any(|file| file.path == config));
@@ -160,20 +160,19 @@ impl Agent {
         if is_own && !node.files.has(&variables) && !supply.credentials.is_empty() {
             let text = Zeroizing::new(String::from_utf8_lossy(&supply.credentials).into_owned());
             let warnings = plan_credentials(&mut node.files, &variables, &text);
-            node.warnings.extend(warnings);
+            node.note(Kind::AgentLost, warnings);
         }
-        node.warnings.extend(hidden_package(node));
-        let hook = hook_paths(&node.files, &config)
-            .into_iter()
-            .take(1)
-            .filter(|path| !node.files.has(path));
-        node.warnings.extend(
+        node.note(Kind::AgentLost, hidden_package(node));
+        let hook = hook_paths(&node.files, &config).into_iter().next();
+        let hook = hook.filter(|path| !node.files.has(path));
+        node.note(
+            Kind::AgentLost,
             hook.map(|path| format!("no alarm reaches the agent's hook until you install {path}")),
         );
         let problem = match &url {
             None if in_pod => {
                 let text = "the agent's pod returns with the cluster; then run `holdfast status`";
-                warn_of_no_backups(node, text);
+                note_no_backups(node, Kind::AgentNotStarted, text);
                 return Ok(None);
             }
             None => {
@@ -193,7 +192,9 @@ impl Agent {
             .writes
             .0
             .retain(|path, _| !(path.starts_with(MANIFESTS) && path.contains(AGENT_UNIT)));
-        warn_of_no_backups(node, &problem);
+        let kind =
+            if url.is_some() || had_agent(node) { Kind::AgentLost } else { Kind::AgentNotStarted };
+        note_no_backups(node, kind, &problem);
         Ok(None)
     }
 
@@ -218,12 +219,14 @@ impl Agent {
         Ok(())
     }
 
-    /// A warning if its unit does not run.
-    pub(crate) async fn stoppage(&self) -> Option<String> {
+    /// The caveat if its unit does not run. A node whose backups come from a timer has not enabled it.
+    pub(crate) async fn stoppage(&self, disk: &dyn Files) -> Option<Caveat> {
         let is_stopped =
             self.has_unit && run(&["systemctl", "is-active", AGENT_UNIT]).await.is_err();
-        is_stopped
-            .then(|| format!("this node's agent does not run: systemctl enable --now {AGENT_UNIT}"))
+        let kind =
+            if is_enabled(disk, AGENT_UNIT) { Kind::AgentLost } else { Kind::AgentNotStarted };
+        let text = format!("this node's agent does not run: systemctl enable --now {AGENT_UNIT}");
+        is_stopped.then(|| Caveat::new(kind, text))
     }
 
     /// Takes a snapshot, and starts the agent. `takes_over`: the cluster is a new one, which the
@@ -256,8 +259,12 @@ fn own_binary() -> Result<PathBuf, RecoverError> {
     std::env::current_exe().map_err(cannot("find", "this program"))
 }
 
-fn warn_of_no_backups(node: &mut Prepared, reason: &str) {
-    let warning = format!("{NO_BACKUPS}: {reason}");
-    node.warnings.push(warning.clone());
-    node.no_backups = Some(warning);
+/// Whether an agent has stored this very node's files, or is enabled on this machine.
+fn had_agent(node: &Prepared) -> bool {
+    node.stored.as_ref().is_some_and(|stored| is_called(stored, &node.name))
+        || is_enabled(&node.files.disk, AGENT_UNIT)
+}
+
+fn note_no_backups(node: &mut Prepared, kind: Kind, reason: &str) {
+    node.note(kind, [format!("this recovery starts no backups: {reason}")]);
 }

@@ -45,7 +45,8 @@ pub struct Journal {
     pub(crate) state: State,
     /// The way and the revision of the data that the last run was to put in place.
     pub(crate) way: Option<(Way, i64)>,
-    pub(crate) has_moment: bool,
+    #[serde(rename = "has_moment")]
+    pub(crate) goes_back: bool,
     pub(crate) services: Services,
     /// Whether the node had a control plane before.
     pub(crate) had_control_plane: bool,

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use futures::future::try_join_all;
 use holdfast_core::wire::{Field, Reader};
+use holdfast_policies::outcome::Kind;
 use serde_yaml::Value;
 
 use super::findings::expired_ca;
@@ -202,7 +203,10 @@ impl Kubeadm {
             run_with(&words, &[("KUBEADM_INIT_DRYRUN_DIR", stage.path.as_ref())]).await?;
             let file = format!("{name}.yaml");
             node.files.put(stage.made(&file, &format!("{}/{file}", layout.manifests))?);
-            node.warnings.push(format!("{file} is kubeadm's own, without any edits made by hand"));
+            node.note(
+                Kind::NodeFiles,
+                [format!("{file} is kubeadm's own, without any edits made by hand")],
+            );
         }
         Ok(())
     }

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use holdfast_policies::outcome::{Caveat, Kind};
 use holdfast_vault::chain::Chain;
 use holdfast_vault::proto::NodeFiles;
 
@@ -58,10 +59,8 @@ pub struct Prepared {
     pub is_renamed: bool,
     /// The addresses that it no longer has.
     pub old_addresses: Vec<IpAddr>,
-    /// What the operator should know.
-    pub warnings: Vec<String>,
-    /// The warning among them that the node gets no agent.
-    pub no_backups: Option<String>,
+    /// What was found while its files were worked out.
+    pub(crate) caveats: Vec<Caveat>,
 }
 
 /// Whether a stored node or its host has this name, with any domain.
@@ -123,12 +122,16 @@ impl Prepared {
             files_at_ms,
             is_renamed: false,
             old_addresses: Vec::new(),
-            warnings: Vec::new(),
-            no_backups: None,
+            caveats: Vec::new(),
             origin: Origin::Vault,
         };
         node.add_stored(unfinished);
         node
+    }
+
+    /// Adds a caveat for each text.
+    pub(crate) fn note(&mut self, kind: Kind, texts: impl IntoIterator<Item = String>) {
+        self.caveats.extend(texts.into_iter().map(|text| Caveat::new(kind, text)));
     }
 
     /// How the node will run.
@@ -206,9 +209,14 @@ impl Prepared {
             .kubelet
             .as_ref()
             .and_then(|kubelet| kubelet.setting(&self.files, "provider-id", "providerID"));
-        self.warnings.extend(provider_id.filter(|_| !self.is_installed).map(|id| {
-            format!("kubelet keeps the provider id {id}; correct it if that is the lost machine's")
-        }));
+        self.note(
+            Kind::NodeUnfinished,
+            provider_id.filter(|_| !self.is_installed).map(|id| {
+                format!(
+                    "kubelet keeps the provider id {id}; correct it if that is the lost machine's"
+                )
+            }),
+        );
         match layout.api_server() {
             Some(_) => self.adapt_names(identity, &layout)?,
             None => {
@@ -281,7 +289,7 @@ impl Prepared {
     }
 
     /// Adds the keys that the vault's state needs, and those with which `others` write. A key that
-    /// no file has is a warning, or an error if it `must_have_all`.
+    /// no file has is a caveat, or an error if it `must_have_all`.
     pub(crate) async fn add_keys(
         &mut self,
         chain: &Chain,
@@ -305,7 +313,7 @@ impl Prepared {
         if must_have_all {
             return Err(RecoverError::Unfit(format!("{text}, or give --accept-missing-keys")));
         }
-        self.warnings.push(text);
+        self.note(Kind::ApiKeyMissing, [text]);
         Ok(())
     }
 
@@ -351,7 +359,8 @@ impl Prepared {
         let lacking = BTreeSet::from_iter(
             open.filter_map(|it| providers.lacking(&it.folder, &it.key, &it.value)),
         );
-        self.warnings.extend(
+        self.note(
+            Kind::NodeUnfinished,
             lacking.iter().map(|it| {
                 format!("the API server will not read all objects until {path} lists {it}")
             }),
@@ -360,10 +369,8 @@ impl Prepared {
             self.files.rewrite(&path, text.as_bytes());
             let ids = BTreeSet::from_iter(more.iter().map(|key| key.id.as_str()));
             let ids = Vec::from_iter(ids).join(", ");
-            self.warnings.push(format!(
-                "{path} gets older keys or providers for reading: {ids}. Remove them only after \
-                 every object that needs them was written again"
-            ));
+            self.note(Kind::NodeFiles, [format!("{path} gets older keys or providers for reading: {ids}. Remove them only after \
+                 every object that needs them was written again")]);
         }
         Ok(ids_of(closed))
     }

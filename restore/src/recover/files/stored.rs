@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_policies::outcome::Kind;
 use holdfast_vault::proto::{NodeFile, NodeFiles, NodeFolder};
 
 use super::folders;
@@ -64,7 +65,7 @@ impl Prepared {
         let (files, disk) = (FileSet::of(&stored), self.files.disk.clone());
         let (layout, replaces) =
             (Layout::find(&files, &self.host), !self.is_installed || self.files_at_ms.is_some());
-        self.warnings.extend(self.foreign_token().map(|path| {
+        self.note(Kind::NodeFiles, self.foreign_token().map(|path| {
             format!("{path} is not the vault's token. This machine's token and settings are replaced, so make sure that it serves no other cluster")
         }));
         self.choose_units(&layout, &present, replaces);
@@ -75,13 +76,14 @@ impl Prepared {
         kept.retain(|path| disk.has(path) || is_addition(&layout, path));
         if !kept.is_empty() {
             let list = Vec::from_iter(kept.iter().cloned()).join(", ");
-            self.warnings.push(format!("your changes since the last run stay: {list}"));
+            self.note(Kind::NodeFiles, [format!("your changes since the last run stay: {list}")]);
         }
         kept.extend(self.new_certificates(&files, &layout));
         // A recovery adapts only one manifest of a pod.
         kept.extend(layout.duplicates.iter().cloned());
         let left_out = layout.duplicates.iter().filter(|path| replaces && !disk.has(path));
-        self.warnings.extend(
+        self.note(
+            Kind::NodeFiles,
             left_out
                 .map(|path| format!("{path} is left out, because another manifest has its pod")),
         );
@@ -110,6 +112,12 @@ impl Prepared {
         }
         self.add_logs();
         self.spare_folders_of_server();
+        self.note_what_stays_away(&stored, &layout);
+    }
+
+    /// Names the links and the load balancers of the stored node that this machine will not have.
+    fn note_what_stays_away(&mut self, stored: &NodeFiles, layout: &Layout) {
+        let disk = self.files.disk.clone();
         let generated = layout.server.iter().flat_map(Server::own_folders).collect::<Vec<_>>();
         let links = stored
             .folders
@@ -117,17 +125,23 @@ impl Prepared {
             .filter(|folder| generated.contains(&folder.path) && !folder.link.is_empty());
         let lost = links
             .filter(|folder| inspect(&disk, &folder.path).is_some_and(|now| now.link.is_empty()));
-        self.warnings.extend(lost.map(|NodeFolder { path, link, .. }| {
-            format!("{path} was a link to {link}, but is a folder here, so it stays on this disk")
-        }));
+        self.note(
+            Kind::NodeFiles,
+            lost.map(|NodeFolder { path, link, .. }| {
+                format!(
+                    "{path} was a link to {link}, but is a folder here, so it stays on this disk"
+                )
+            }),
+        );
         let absent = layout
             .balancers
             .iter()
             .filter(|service| Unit::find(&self.files, &service.unit, &self.host).is_none());
-        self.warnings
-            .extend(absent.map(|Service { unit, .. }| {
+        let absent =
+            Vec::from_iter(absent.map(|Service { unit, .. }| {
                 format!("the node ran {unit}, which is not installed")
             }));
+        self.note(Kind::NodeUnfinished, absent);
     }
 
     /// The path of this machine's k3s or rke2 token, if it differs from the stored node's. That is

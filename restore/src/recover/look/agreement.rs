@@ -10,6 +10,7 @@ use holdfast_api::etcdserverpb::HashKvRequest;
 use holdfast_core::bootstrap::MemberDirs;
 use holdfast_core::database::DatabaseFacts;
 use holdfast_core::hashkv::HashScope;
+use holdfast_policies::outcome::{Caveat, Kind};
 use tokio::time::timeout;
 
 use crate::grow;
@@ -26,20 +27,18 @@ fn client(login: &ClientConfig, url: &str) -> Option<Client> {
     Client::lazy(ClientConfig { request_timeout: HASH, ..connection(login, url) }).ok()
 }
 
-/// The warning that none of these members could be compared with this node.
-pub(crate) fn not_compared(names: &[&str]) -> Option<String> {
-    (!names.is_empty()).then(|| {
-        format!(
+/// The caveat that none of these members could be compared with this node.
+pub(crate) fn not_compared(names: &[&str]) -> Option<Caveat> {
+    (!names.is_empty()).then(|| { let text = format!(
             "this node's data was not compared with that of {}: no HashKV came within {} s, or \
              this login may not ask for it. Compare them with `holdfast ctl endpoint hashkv --cluster`",
             names.join(", "),
-            HASH.as_secs()
-        )
+            HASH.as_secs()); Caveat::new(Kind::MemberNotCompared, text)
     })
 }
 
 /// The same for the members that the survey has found to serve beside this node.
-pub(crate) fn lacking(situation: &Situation) -> Option<String> {
+pub(crate) fn lacking(situation: &Situation) -> Option<Caveat> {
     let id = situation.local.related()?.cluster_id;
     let is_fellow = |it: &&Other| it.seen.living().is_some_and(|it| it.cluster_id == id);
     let fellows = Vec::from_iter(situation.others.iter().filter(is_fellow));

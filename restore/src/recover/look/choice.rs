@@ -2,6 +2,7 @@
 //! question.
 
 use holdfast_policies::choice::{self, Candidate, Holder, Timeline};
+use holdfast_policies::outcome::{Caveat, Kind};
 
 use super::local::{Look, users_in};
 use super::stopped::StoppedMember;
@@ -61,7 +62,7 @@ impl Survey {
     async fn with_files(&self, look: Look) -> Look {
         if look.candidate.is_some()
             || !matches!(look.seen, Seen::Holding(_))
-            || self.request.has_moment
+            || self.request.goes_back
         {
             return look;
         }
@@ -99,14 +100,15 @@ impl Survey {
         own.keeps_unconfirmed(&all)
     }
 
-    /// The questions about a way that may give up writes, unless the operator has chosen it. A
-    /// cluster whose members have a quorum needs no choice.
-    pub(crate) fn questions(&self, way: Way) -> Vec<String> {
+    /// What may hold more than the data that a way uses, and the question about each. The operator
+    /// gives those writes up by going back or by `--survivor`; doubts about the vault's state are
+    /// its caveats. A cluster whose members have a quorum needs no choice.
+    pub(crate) fn questions(&self, way: Way) -> Vec<(Holder, String)> {
         let (request, situation) = (&self.request, &self.situation);
         let has_fellows =
             situation.others.iter().any(|other| !matches!(other.seen, Seen::Absent(_)));
         let holder = match way {
-            _ if request.has_moment || request.keeps_survivor || request.keeps_data => {
+            _ if request.goes_back || request.keeps_survivor || request.keeps_data => {
                 return Vec::new();
             }
             Way::Restore => Holder::Vault,
@@ -124,7 +126,8 @@ impl Survey {
         };
         let Some(used) = all.iter().find(is_used) else { return Vec::new() };
         let objections = choice::take(used, &all).objections;
-        let mut questions = Vec::from_iter(objections.iter().map(|one| self.question(one, used)));
+        let questions = objections.iter().map(|one| (one.holder, self.question(one, used)));
+        let mut questions = Vec::from_iter(questions);
         questions.dedup();
         questions
     }
@@ -204,9 +207,9 @@ impl Survey {
         }
     }
 
-    /// Warns if a new cluster from this node's data is behind the vault, or if another survivor may
+    /// Whether a new cluster from this node's data is behind the vault, and another survivor may
     /// have a longer log.
-    pub(crate) fn warn_of_survivor(&self) -> Vec<String> {
+    pub(crate) fn caveats_of_survivor(&self) -> Vec<Caveat> {
         let all = decide::candidates(&self.situation, &self.details);
         let own = all.iter().find(|candidate| candidate.name == THIS_NODE);
         let reach = own.map_or(0, |own| own.reach(&all).revision);
@@ -220,6 +223,10 @@ impl Survey {
             "{}. If another member has its data, and its log ends later, recover there",
             self.log_end()
         );
-        is_behind.then_some(behind).into_iter().chain(is_large.then_some(compare)).collect()
+        let behind = is_behind.then(|| Caveat::new(Kind::BehindVault, behind));
+        behind
+            .into_iter()
+            .chain(is_large.then(|| Caveat::new(Kind::OtherSurvivor, compare)))
+            .collect()
     }
 }

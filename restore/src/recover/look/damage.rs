@@ -3,6 +3,7 @@
 use std::fmt;
 
 use holdfast_core::salvage::Doubt;
+use holdfast_policies::outcome::{Caveat, Kind};
 
 use super::survey::Survey;
 use crate::recover::RecoverError;
@@ -77,11 +78,12 @@ impl Survey {
         )))
     }
 
-    /// The warning of a recovery that continues from a partial salvage.
-    pub(crate) fn warn_of_damage(&self, way: Way) -> Option<String> {
+    /// The caveat of a recovery that continues from a partial salvage.
+    pub(crate) fn partial_salvage(&self, way: Way) -> Option<Caveat> {
         self.damage.as_ref().filter(|damage| way == Way::Survivor && !damage.is_consistent)?;
         let details = self.salvage_advice();
-        Some(format!("keys may be missing, outdated or damaged; before you go on, {details}"))
+        let text = format!("keys may be missing, outdated or damaged; before you go on, {details}");
+        Some(Caveat::new(Kind::SurvivorDamaged, text))
     }
 
     pub(crate) fn salvage_advice(&self) -> String {

@@ -5,6 +5,7 @@ use holdfast_core::database::DatabaseFacts;
 use holdfast_core::versions::EtcdVersion;
 use holdfast_kube::encryption::Key;
 use holdfast_policies::document::read_document;
+use holdfast_policies::outcome::Kind;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::proto::{Facts, NodeFiles};
 
@@ -64,19 +65,20 @@ pub(crate) fn check_owner(
     })
 }
 
-/// The version of a node's files at a time, with the agent's own files of `newest`.
+/// The version of a node's files at a time, with the agent's own files of `newest`. `damage` is told
+/// of a later version that cannot be read.
 pub(crate) async fn version(
     chain: &Chain,
     newest: Option<&NodeFiles>,
     time_ms: i64,
-    warnings: &mut Vec<String>,
+    damage: &mut Vec<String>,
 ) -> Result<NodeFiles, RecoverError> {
     let newest = newest
         .ok_or_else(|| RecoverError::Unfit("the vault has no files of this node".to_owned()))?;
     let found =
         StoredNodes::first(chain, |node| node.node == newest.node && node.taken_ms <= time_ms);
     let StoredNodes { mut current, unreadable } = found.await.map_err(failed)?;
-    warnings.extend(unreadable.last().map(|(_, error)| {
+    damage.extend(unreadable.last().map(|(_, error)| {
         format!("a version of a node's files is damaged, and may be the one of that time: {error}")
     }));
     let Some(mut old) = current.pop() else {
@@ -115,9 +117,10 @@ impl Node {
         let Some(newest) = node.stored.as_ref().filter(|_| node.files_at_ms.is_none()) else {
             return;
         };
-        let Ok(old) = version(chain, Some(newest), moment_ms, &mut node.warnings).await else {
-            return;
-        };
+        let (newest, mut damage) = (&newest.clone(), Vec::new());
+        let old = version(chain, Some(newest), moment_ms, &mut damage).await;
+        node.note(Kind::NodeFiles, damage);
+        let Ok(old) = old else { return };
         let found = match node.is_installed {
             true => changes(&old, &node.files, false),
             false => changes(&old, &FileSet::of(newest), false),
@@ -128,12 +131,15 @@ impl Node {
         if let Ok(moment) = jiff::Timestamp::from_millisecond(moment_ms)
             && !paths.is_empty()
         {
-            node.warnings.push(format!(
-                "these files have changed since the chosen moment, and are NOT taken back: {}. \
+            node.note(
+                Kind::NodeFiles,
+                [format!(
+                    "these files have changed since the chosen moment, and are NOT taken back: {}. \
                  `--files-at {moment}` takes them back too. If only a file is wrong, \
                  `holdfast files restore --time {moment}` loses no data",
-                paths.join(", ")
-            ));
+                    paths.join(", ")
+                )],
+            );
         }
     }
 
@@ -160,7 +166,8 @@ impl Node {
         check_owner(node, &request.identity, request.keeps_data)?;
         let newest = self.all.iter().find(|node| node.node == old.node).unwrap_or(old);
         let mut faults = Vec::new();
-        if !request.has_moment {
+        // Earlier data has the identity of its own time, and its plan checks the version of etcd.
+        if !request.goes_back {
             faults.extend(other_identity(old, newest).filter(|_| !request.accepts_missing_keys));
             faults.extend(older_etcd(node, facts).await?);
         }
@@ -177,7 +184,7 @@ impl Node {
             format!("kubelet, kubeadm and kubectl must be downgraded to 1.{then} by hand, on every upgraded node")
         });
         if faults.is_empty() {
-            self.prepared.warnings.extend(downgrade);
+            self.prepared.note(Kind::NodeUnfinished, downgrade);
             return Ok(());
         }
         Err(RecoverError::Unfit(format!(
@@ -256,7 +263,7 @@ impl Survey {
             .prepared
             .present_layout()
             .etcd
-            .filter(|_| self.moves_data() && !self.request.has_moment);
+            .filter(|_| self.moves_data() && !self.request.goes_back);
         let Some(Etcd { command, .. }) = present else { return Ok(()) };
         let dirs =
             MemberDirs::new(&command.data_dir().unwrap_or_default(), command.wal_dir().as_deref());

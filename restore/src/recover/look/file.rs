@@ -2,6 +2,7 @@
 //! the cluster's id, and the highest revision that was served.
 
 use holdfast_core::ids;
+use holdfast_policies::outcome::{Caveat, Kind};
 use holdfast_vault::proto::{Facts, HighWater};
 
 use crate::recover::decide::{Data, Seen, Situation, Way};
@@ -34,10 +35,13 @@ pub(crate) fn high_water(facts: &Facts, situation: Option<&Situation>) -> HighWa
 }
 
 /// Who names a file may expect its data, also where the members have newer.
-pub(crate) fn unused(situation: &Situation, way: Way) -> Option<String> {
-    let Situation { has_moment, join, keeps_survivor, revision, .. } = situation;
-    let is_chosen = *has_moment || join.is_some() || *keeps_survivor || situation.is_placed;
+pub(crate) fn unused(situation: &Situation, way: Way) -> Option<Caveat> {
+    let Situation { goes_back, join, keeps_survivor, revision, .. } = situation;
+    let is_chosen = *goes_back || join.is_some() || *keeps_survivor || situation.is_placed;
     (way != Way::Restore && !is_chosen).then(|| {
-        format!("the file's data is not restored. To go back to it, give --revision {revision}")
+        let text = format!(
+            "the file's data is not restored. To go back to it, give --revision {revision}"
+        );
+        Caveat::new(Kind::FileUnused, text)
     })
 }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_policies::outcome::{Caveat, Kind, Noted};
 use holdfast_vault::Vault;
 use holdfast_vault::proto::Facts;
 
@@ -14,6 +15,26 @@ use crate::recover::{RecoverError, failed};
 
 /// The most lineages that are looked at.
 const MOST: usize = 16;
+
+/// The caveats of the vault's state. They count only if that state is what gets restored.
+#[must_use]
+pub(crate) struct StateCaveats(Vec<Caveat>);
+
+impl StateCaveats {
+    /// What they mean for a recovery that restores the state, or that uses the members' data.
+    pub(crate) fn when_restored(&self, is_restored: bool) -> Vec<Caveat> {
+        if is_restored {
+            return self.0.clone();
+        }
+        let faults = self.0.iter().filter(|caveat| !caveat.is_note());
+        faults.map(|fault| Caveat::new(Kind::StateUnused, fault.text())).collect()
+    }
+
+    /// Those about the vault itself. Other stores are candidates of their own.
+    pub(crate) fn of_vault(&self) -> impl Iterator<Item = Caveat> {
+        self.0.iter().filter(|caveat| caveat.kind() != Kind::NewerElsewhere).cloned()
+    }
+}
 
 /// The last snapshot of each lineage with its facts, newest first. One that cannot be read
 /// is left out.
@@ -33,26 +54,29 @@ pub(crate) async fn contents_of(vault: &mut Vault, number: u64) -> Option<Conten
     Contents::read(&reader, reader.entry().revision).await.ok()
 }
 
-/// Reads the selected state. Unless the operator has chosen it, an empty cluster gives way to the
-/// one before it.
+/// Reads the selected state, and gives it with its caveats. Unless the operator has chosen it, an
+/// empty cluster gives way to the one before it.
 pub(crate) async fn read_state(
     vault: &mut Vault,
-    selected: &mut Selected,
-    has_moment: bool,
-) -> Result<(StateReader, Contents), RecoverError> {
-    let mut read = open(vault, selected).await?;
-    let Some(earlier) = before_emptied(vault, selected, &read.1).await? else { return Ok(read) };
-    let (what, number) =
-        ("an empty cluster, without any Deployment, DaemonSet or Secret", earlier.number);
-    let note = match has_moment {
-        true => format!("this state is {what}; the cluster before it has snapshot {number}"),
-        false => {
-            (read, *selected) = (open(vault, &earlier).await?, earlier);
+    selected: Noted<Selected>,
+    goes_back: bool,
+) -> Result<(Selected, StateCaveats, (StateReader, Contents)), RecoverError> {
+    let mut noted = Noted::new(());
+    let mut selected = noted.take(selected);
+    let mut read = open(vault, &selected).await?;
+    if let Some(earlier) = before_emptied(vault, &selected, &read.1).await? {
+        let what = "an empty cluster, without any Deployment, DaemonSet or Secret";
+        let text = if goes_back {
+            let number = earlier.peek().number;
+            format!("this state is {what}; the cluster before it has snapshot {number}")
+        } else {
+            selected = noted.take(earlier);
+            read = open(vault, &selected).await?;
             format!("the vault's newest state is {what}, so the cluster before it counts")
-        }
-    };
-    selected.notes.push(note); // legacy: was a warning
-    Ok(read)
+        };
+        noted.add(Kind::EmptyCluster, text);
+    }
+    Ok((selected, StateCaveats(noted.caveats().to_vec()), read))
 }
 
 async fn open(
@@ -70,7 +94,7 @@ async fn before_emptied(
     vault: &mut Vault,
     selected: &Selected,
     contents: &Contents,
-) -> Result<Option<Selected>, RecoverError> {
+) -> Result<Option<Noted<Selected>>, RecoverError> {
     if !contents.is_kubernetes || contents.is_installed {
         return Ok(None);
     }
@@ -83,11 +107,22 @@ async fn before_emptied(
         let own =
             points.restorable.intervals().into_iter().filter(|it| it.lineage == entry.lineage_id);
         let last = own.map(|it| it.last).max().unwrap_or(entry.revision);
-        return points
-            .at_revision(last, Some(&entry.lineage_id))
-            .await
-            .map(|it| Some(it.legacy()))
-            .map_err(failed);
+        return points.at_revision(last, Some(&entry.lineage_id)).await.map(Some).map_err(failed);
     }
     Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn faults_of_the_state_count_only_if_it_is_restored() {
+        let kinds = [Kind::LogHole, Kind::RolledBack, Kind::ReplicaUnreadable];
+        let caveats = StateCaveats(kinds.map(|kind| Caveat::new(kind, "text")).into());
+        let notes = |is_restored| {
+            Vec::from_iter(caveats.when_restored(is_restored).iter().map(Caveat::is_note))
+        };
+        assert_eq!((notes(true), notes(false)), (vec![false; 3], vec![true; 3]));
+    }
 }

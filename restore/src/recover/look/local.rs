@@ -172,7 +172,7 @@ impl Survey {
         let member = if let Some(member) = known.filter(|member| member.lock_if_unchanged(dirs)) {
             member
         } else {
-            let reference = (!self.request.has_moment).then(|| Reference {
+            let reference = (!self.request.goes_back).then(|| Reference {
                 state: &self.state,
                 folder: folder_beside(dirs),
                 is_member_chosen: self.request.keeps_survivor,

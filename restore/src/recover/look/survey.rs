@@ -5,12 +5,14 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use holdfast_api::client::{ClientConfig, Credentials, Pem, Tls};
 use holdfast_api::etcdserverpb::Member;
 use holdfast_core::bootstrap::MemberDirs;
+use holdfast_policies::outcome::{Answer, Kind, Noted};
 use holdfast_vault::Vault;
 use holdfast_vault::proto::{Facts, NodeFiles};
 
@@ -18,7 +20,7 @@ use super::agreement;
 use super::damage::Damage;
 use super::earlier;
 use super::file;
-use super::lineages;
+use super::lineages::{self, StateCaveats};
 use super::local::Look;
 use super::stopped::StoppedMember;
 use crate::member::swap::Place;
@@ -61,8 +63,8 @@ pub struct Request {
     pub identity: Identity,
     /// A member of the cluster to join: its name, its host or its client URL.
     pub join: Option<String>,
-    /// Whether the state was chosen, and is not simply the newest.
-    pub has_moment: bool,
+    /// Whether a moment was chosen, and the writes after it are given up. That accepts no doubt.
+    pub goes_back: bool,
     /// Whether this node's data counts, whatever the vault has.
     pub keeps_survivor: bool,
     /// Whether only files are put back, and the data must stay as it is.
@@ -79,6 +81,17 @@ impl Request {
     /// Whether the vault only stands for a snapshot file.
     pub fn is_of_file(&self) -> bool {
         self.supply.is_none()
+    }
+
+    /// What its flags settle. A decision is made only if `--lost` names every silent member.
+    pub(crate) fn answers(&self) -> Vec<Answer> {
+        let given = [
+            Some(Answer::Lost),
+            self.keeps_survivor.then_some(Answer::Survivor),
+            self.join.as_ref().map(|_| Answer::Join),
+            self.accepts_missing_keys.then_some(Answer::MissingKeys),
+        ];
+        given.into_iter().flatten().collect()
     }
 }
 
@@ -105,6 +118,7 @@ pub struct Survey {
     pub(crate) kubeadm: Option<Kubeadm>,
     pub(crate) checks: Checks,
     pub(crate) selected: Selected,
+    pub(crate) of_state: StateCaveats,
     pub(crate) state: StateReader,
     pub(crate) contents: Contents,
     /// The connection to any member; it has no endpoint.
@@ -159,12 +173,10 @@ impl Node {
         if unfinished.as_ref().is_none_or(|journal| journal.had_control_plane) {
             stored.iter().try_for_each(|node| check_same_cluster(node, &Disk::own()))?;
         }
-        let warning = |(node, error)| format!("the newest files of {node} cannot be read: {error}");
-        let mut warnings = Vec::from_iter(unreadable.into_iter().map(warning));
+        let mut damage = Vec::new();
         if let Some(time_ms) = files_at_ms {
-            stored = Some(
-                earlier::version(vault.chain(), stored.as_ref(), time_ms, &mut warnings).await?,
-            );
+            stored =
+                Some(earlier::version(vault.chain(), stored.as_ref(), time_ms, &mut damage).await?);
         }
         let mut prepared = Prepared::combine(
             Disk::own(),
@@ -176,7 +188,14 @@ impl Node {
         .adapt(identity)?;
         earlier::keep_membership(&mut prepared)?;
         prepared.origin = Origin::of(vault.chain());
-        prepared.warnings.extend(warnings);
+        prepared.note(Kind::FilesDamaged, damage);
+        for (node, error) in unreadable {
+            // A machine that has its files takes only what it lacks.
+            let is_needed =
+                !prepared.is_installed && [&prepared.name, &prepared.host].contains(&&node);
+            let kind = if is_needed { Kind::FilesOutdated } else { Kind::NodeFiles };
+            prepared.note(kind, [format!("the newest files of {node} cannot be read: {error}")]);
+        }
         Ok(Node { prepared, all: current, unfinished, credentials: None })
     }
 
@@ -272,7 +291,7 @@ impl Node {
             Prepared::combine(Disk::own(), &identity.host, stored, None, self.unfinished.as_ref())
                 .adapt(identity)?;
         let text = "the newest files in the vault have another CA than this data";
-        self.prepared.warnings.push(format!("{text}, so older ones are used"));
+        self.prepared.note(Kind::NodeFiles, [format!("{text}, so older ones are used")]);
         self.all = older;
         Ok(())
     }
@@ -331,12 +350,12 @@ impl Survey {
     /// This machine cannot run the node, or the vault cannot be read.
     pub async fn take(
         vault: &mut Vault,
-        mut selected: Selected,
+        selected: Noted<Selected>,
         mut node: Node,
         request: Request,
     ) -> Result<Survey, RecoverError> {
-        let (state, mut contents) =
-            lineages::read_state(vault, &mut selected, request.has_moment).await?;
+        let (selected, of_state, (state, mut contents)) =
+            lineages::read_state(vault, selected, request.goes_back).await?;
         let of_file = request.is_of_file().then(|| state.reader.facts());
         contents.cluster_id = of_file.as_ref().map_or(contents.cluster_id, file::founded_id);
         let (agent, kubeadm, checks) = node.complete(vault, &request, (&state, &contents)).await?;
@@ -350,7 +369,7 @@ impl Survey {
 
         let newest = vault.newest_facts().await.map_err(failed)?;
         check_tls(&mut node.prepared, &etcd, &newest)?;
-        let chosen = (!request.has_moment).then(|| state.reader.facts());
+        let chosen = (!request.goes_back).then(|| state.reader.facts());
         let listed = [newest].into_iter().chain(chosen).flat_map(members_in);
         let stored = node.all.iter().filter_map(|it| Layout::of(it).etcd);
         let known = listed.chain(stored.map(|it| member_of(&it.command))).collect();
@@ -361,18 +380,13 @@ impl Survey {
             revision: contents.revision,
             cluster_id: contents.cluster_id,
             former_ids: BTreeSet::new(),
-            has_moment: request.has_moment,
+            goes_back: request.goes_back,
             join: request.join.clone(),
             is_placed: false,
             keeps_survivor: request.keeps_survivor,
         };
-        let stored = candidates::state(
-            vault,
-            /* legacy: its doubts are missing */
-            holdfast_policies::outcome::Noted::new(selected.clone()),
-            &state.reader.facts(),
-        )
-        .await;
+        let noted = Noted::new(selected.clone()).with(of_state.of_vault());
+        let stored = candidates::state(vault, noted, &state.reader.facts()).await;
         let mut survey = Survey {
             situation,
             request,
@@ -383,6 +397,7 @@ impl Survey {
             kubeadm,
             checks,
             selected,
+            of_state,
             state,
             contents,
             login,
@@ -457,7 +472,7 @@ impl Survey {
                 others.push(other);
             }
         }
-        for other in others.iter_mut().filter(|_| !self.request.has_moment) {
+        for other in others.iter_mut().filter(|_| !self.request.goes_back) {
             other.agrees = self.agrees(local, other).await;
         }
         self.situation.former_ids = read.last.iter().map(|it| it.1.etcd_cluster_id).collect();
@@ -541,8 +556,8 @@ impl Survey {
             return Ok(false);
         };
         let is_same = journal.data_dir.as_ref() == Some(&self.place.data_dir)
-            && journal.has_moment == self.request.has_moment
-            && (!journal.has_moment || revision == self.contents.revision);
+            && journal.goes_back == self.request.goes_back
+            && (!journal.goes_back || revision == self.contents.revision);
         let is_alone = local.related().is_some_and(|data| data.members.len() == 1);
         Ok(is_same && is_alone && Swaps::of(&self.place)?.follows(before))
     }
@@ -562,7 +577,13 @@ fn check_tls(node: &mut Prepared, etcd: &Etcd, newest: &Facts) -> Result<(), Rec
             "{text}. Put your settings there, or choose a stored node with --name"
         )));
     }
-    node.warnings.push(text);
+    let is_loopback = |url: &String| {
+        host_and_port(url).is_some_and(|(host, _)| {
+            host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+        })
+    };
+    let is_private = etcd.command.urls("listen-client-urls").iter().all(is_loopback);
+    node.note(if is_private { Kind::MemberSettings } else { Kind::TlsLost }, [text]);
     Ok(())
 }
 

@@ -17,6 +17,7 @@ use holdfast_core::buckets::{ALARM, Alarm};
 use holdfast_core::hashkv::RecordSource;
 use holdfast_core::meta::CompactionMarks;
 use holdfast_core::record::KeyValue;
+use holdfast_policies::outcome::{Caveat, Kind};
 use holdfast_vault::access::sha256;
 use holdfast_vault::snapshot::{ReadOptions, RecordStream};
 
@@ -128,7 +129,7 @@ pub(crate) async fn differences(
 impl Survey {
     /// Refuses to keep or continue data that is corrupt. Returns a warning if that is not known, or
     /// if `--survivor` has chosen the data.
-    pub(crate) async fn check_records(&self, way: Way) -> Result<Option<String>, RecoverError> {
+    pub(crate) async fn check_records(&self, way: Way) -> Result<Option<Caveat>, RecoverError> {
         let (local, origin) = (&self.situation.local, self.node.prepared.origin);
         let is_given = self.request.keeps_data || self.situation.is_placed;
         let Some(data) = local.data().filter(|_| !is_given) else { return Ok(None) };
@@ -142,16 +143,18 @@ impl Survey {
             false => Ok(None),
         };
         let not_compared = |error| {
-            format!(
+            let text = format!(
                 "only a sample of this node's records was compared with the {origin}'s: {error}"
-            )
+            );
+            Caveat::new(Kind::MemberNotCompared, text)
         };
         let fault = match snapshot {
             Ok(snapshot) => self.fault_of(data, snapshot).await,
             Err(error) => return Ok(Some(not_compared(error))),
         };
         if self.request.keeps_survivor {
-            return Ok(fault.unwrap_or_else(|error| Some(not_compared(error))));
+            let damaged = |fault: Option<_>| fault.map(|it| Caveat::new(Kind::SurvivorDamaged, it));
+            return Ok(fault.map_or_else(|error| Some(not_compared(error)), damaged));
         }
         let Some(fault) = fault? else { return Ok(None) };
         let advice = match way {

@@ -11,7 +11,7 @@ use crate::node::control_plane::layout::{Layout, host_of};
 use crate::recover::decide::Way;
 use crate::recover::execute::failures::excerpt_of;
 use crate::recover::execute::steps::Steps;
-use crate::recover::execute::{Outcome, Progress};
+use crate::recover::execute::{Mandate, Report};
 use crate::recover::files::api_server::ApiServer;
 use crate::recover::files::journal::{Journal, Move, destination};
 use crate::recover::machine::addresses::{Addresses, route_to};
@@ -38,7 +38,7 @@ impl Preparation {
     /// # Errors
     /// A step has failed. Running the recovery again continues it.
     #[doc(hidden)]
-    pub async fn finish(mut self, progress: Progress<'_>) -> Result<Outcome, RecoverError> {
+    pub async fn finish(mut self, mandate: Mandate<'_>) -> Result<Report, RecoverError> {
         // A reset outlives a run that is killed.
         let is_reset = |shell: &crate::node::Command| {
             shell.flag("c").is_some_and(|script| script.starts_with("env -i sh -c "))
@@ -46,7 +46,7 @@ impl Preparation {
         let has_ended =
             async || processes(is_reset).is_empty().then_some(()).ok_or("it runs".into());
         wait_for("the end of an earlier reset", TIMEOUT, has_ended).await?;
-        let mut steps = Steps::begin(&mut self.node, self.now_ms, progress);
+        let mut steps = Steps::begin(&mut self.node, self.now_ms, mandate);
         self.write_snapshot(&mut steps.journal).await?;
         for action in std::mem::take(&mut self.actions) {
             action.note(&mut steps.journal);
@@ -59,7 +59,7 @@ impl Preparation {
                 }
                 Action::MoveAside(moves) => {
                     (steps.journal.way, steps.journal.is_placed) = (self.way, false);
-                    steps.journal.has_moment = self.has_moment;
+                    steps.journal.goes_back = self.goes_back;
                     steps.journal.save()?;
                     moves.iter().try_for_each(Move::make)?;
                     steps.done("moved db, tls and cred aside");
@@ -75,7 +75,7 @@ impl Preparation {
             }
         }
         if matches!(self.way, Some((Way::Restore, _))) {
-            steps.outcome.remaining = self.other_servers();
+            steps.report.remaining = self.other_servers();
         }
         steps.end()
     }
@@ -124,7 +124,7 @@ impl Preparation {
         if self.server.has("disable-apiserver") {
             // It is ready only when a server with an API server has joined.
             let text = "this server runs only etcd: go on with one that runs the API server";
-            steps.outcome.pending.push(text.to_owned());
+            steps.leave([text]);
             return Ok(());
         }
         steps.watch.during(wait_for(&format!("{unit}.service"), TIMEOUT, is_active)).await??;
@@ -146,7 +146,7 @@ impl Preparation {
         }
         steps.done("the API server lists pods");
         steps.read_secrets(&api).await;
-        steps.outcome.kubeconfig = Some(path);
+        steps.report.kubeconfig = Some(path);
         Ok(())
     }
 }

@@ -93,7 +93,7 @@ impl Preparation {
         // The first start after a reset removes that file.
         let run = self.node.unfinished.as_ref().filter(|run| run.moves.iter().any(Move::is_done));
         let is_of_reset = run.is_some() && disk.has(&self.server.path("db/reset-flag"));
-        if has_data && !is_of_reset && self.resets() && !self.has_moment {
+        if has_data && !is_of_reset && self.resets() && !self.goes_back {
             return refuse(&format!(
                 "this server has its data, which may be newer than the vault's. To keep it, follow \
                  docs/runbooks/lost-quorum.md; to give it up, give --revision {}",

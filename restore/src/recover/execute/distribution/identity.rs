@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use holdfast_policies::outcome::Kind;
 use holdfast_vault::access::sha256;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::format::hex;
@@ -57,9 +58,7 @@ pub(super) async fn choose_token(
     // The installer has made a new password too, and the cluster knows the node by its old one.
     let password = node.stored.as_ref().and_then(|it| FileSet::of(it).read(NODE_PASSWORD).ok());
     password.into_iter().for_each(|file| node.files.put(file));
-    node.warnings.push(format!(
-        "{path} becomes the one that opens this data; a `--token-file` of the unit must hold the same"
-    ));
+    node.note(Kind::NodeFiles, [format!("{path} becomes the one that opens this data; a `--token-file` of the unit must hold the same")]);
     Ok(())
 }
 
@@ -117,13 +116,19 @@ pub(super) fn own_name(node: &Prepared) -> String {
 /// Warns of what must fit this node and its cluster, and cannot be checked from here.
 pub(super) fn warn(node: &mut Prepared, server: &Server, members: &[Member], join: Option<&str>) {
     let (program, token) = (server.name, server.path("token"));
-    node.warnings.extend(join.map(|target| {
-        format!("{token} must be the same as on {target}: compare them before you start {program}")
-    }));
+    node.note(
+        Kind::NodeUnchecked,
+        join.map(|target| {
+            format!(
+                "{token} must be the same as on {target}: compare them before you start {program}"
+            )
+        }),
+    );
     if node.stored.as_ref().is_some_and(|stored| stored.node != node.name) {
         // Another node's password would take its name.
         node.files.writes.0.remove(NODE_PASSWORD);
-        node.warnings.push("the configuration is another node's: check names and addresses".into());
+        let text = "the configuration is another node's: check names and addresses";
+        node.note(Kind::NodeUnchecked, [text.to_owned()]);
     }
     let name = own_name(node);
     let own = members.iter().filter(|member| node_of(member) == name);
@@ -132,7 +137,7 @@ pub(super) fn warn(node: &mut Prepared, server: &Server, members: &[Member], joi
     let mut lost = Vec::from_iter(of_member.chain(node.old_addresses.iter().copied()));
     lost.sort();
     lost.dedup();
-    node.warnings.extend(lost.iter().map(|old| {
+    node.note(Kind::AddressChanged, lost.iter().map(|old| {
         format!(
             "this machine lacks the node's address {old}. The node's files name its own in that \
              place; correct load balancers, and `server` on the nodes that call the old one"
@@ -140,7 +145,7 @@ pub(super) fn warn(node: &mut Prepared, server: &Server, members: &[Member], joi
     }));
     let mut external = Addresses::of(&node.files, &node.layout()).external;
     external.retain(|address| !is_local(*address) && !node.is_installed);
-    node.warnings.extend(external.iter().map(|address| {
+    node.note(Kind::AddressChanged, external.iter().map(|address| {
         format!(
             "workers and pods will call node-external-ip {address}: it must lead to this machine"
         )
