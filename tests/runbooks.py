@@ -47,6 +47,11 @@ def expect(printed, *texts):
         assert text in printed, f"{text!r} is not in:\n{printed}"
 
 
+def falls_short(command):
+    """The command, which must exit with 3."""
+    return f"{command} && false || test $? = 3"
+
+
 class Emergency:
     """One way through a page. Each is a subclass: how it begins, which sections are followed, what must hold in the end."""
 
@@ -198,7 +203,7 @@ class EmptyClusterInTheVault(Recovery):
         expect(site.first.succeed("holdfast recover --yes"), "newest state is an empty cluster", "Restore from the vault")
         site.first.succeed(VALUE)
         site.first.succeed("systemctl stop holdfast-agent")
-        expect(site.first.succeed("holdfast recover"), "Nothing to do", "agent does not run")
+        expect(site.first.succeed(falls_short("holdfast recover")), "Nothing to do", "agent does not run")
 
 
 class SurvivorElsewhere(Recovery):
@@ -332,7 +337,8 @@ class CorruptSurvivor(Recovery):
         expect(site.first.succeed("holdfast recover --yes --lost cp2"), "records have wrong bytes: 1", "Continue from this node's data")
         site.first.succeed(VALUE)
         # The old data is of another cluster now.
-        site.first.succeed("holdfast undo --yes; systemctl stop holdfast-agent; until pgrep -x etcd; do sleep 0.1; done; holdfast recover --stop --yes")
+        site.first.succeed(falls_short("holdfast undo --yes"))
+        site.first.succeed("systemctl stop holdfast-agent; until pgrep -x etcd; do sleep 0.1; done; holdfast recover --stop --yes")
         self.refuse(site, "--lost cp2", "Choose: --survivor")
         site.first.succeed("holdfast recover --yes --lost cp2 --survivor")
         site.first.succeed(VALUE)
@@ -430,7 +436,8 @@ class OldMembersReturn(Recovery):
             site.nodes[name].succeed("systemctl start etcd")
         site.first.succeed(HEALTHY % "https://10.0.0.2:2379,https://10.0.0.3:2379")
         self.refuse(site, "", "serve different clusters")
-        expect(site.nodes["cp2"].succeed("holdfast recover --dry-run --join cp1"), "only this node has", "cp3 still serves another")
+        expect(site.nodes["cp2"].succeed(falls_short("holdfast recover --dry-run --join cp1")),
+               "only this node has", "NOT FINISHED: cp3 still serves another")
         site.stop_etcd("cp1")
         self.refuse(site, "", "a cluster that has replaced it")
 
@@ -499,11 +506,30 @@ class NewerReplica(Recovery):
         site.bring_keys()
         keys = "--keys keys.yaml --credentials agent.env"
         self.refuse(site, f"--from s3://backups/prod {keys}", "s3://backups/second has a newer state")
-        expect(node.succeed(f"holdfast recover --yes --from s3://backups/second {keys}"), "starts no backups")
+        said = node.succeed(falls_short(f"holdfast recover --yes --from s3://backups/second {keys}"))
+        expect(said, "NOT FINISHED: this recovery starts no backups")
+        assert "works again" not in said, said
+        node.succeed("grep 'NOT FINISHED' /var/lib/holdfast-recover/last-run.log")
         node.succeed(f"({CLIENT}; holdfast ctl get {LAST} | grep there)")
         # As the page says.
         node.succeed("sed -i '/^  replicas: /d; s|backups/prod|backups/second|' /etc/holdfast/agent.yaml")
         expect(node.succeed("holdfast setup --credentials agent.env"), "The agent runs", "names the vault's former address")
+
+
+class LostWrites(Recovery):
+    """The only member serves an older image of its disk."""
+
+    page, nodes, sections = "total-loss.md", 1, ()
+
+    def end(self, site):
+        node, healthy = site.first, HEALTHY % "https://10.0.0.1:2379"
+        node.succeed(f"systemctl stop etcd; cp -a /var/lib/etcd/member image; systemctl start etcd; {healthy}")
+        self.write_last(site, stored=False)
+        node.succeed("holdfast backup")
+        node.succeed(f"systemctl stop etcd; rm -r /var/lib/etcd/member; mv image /var/lib/etcd/member; systemctl start etcd; {healthy}")
+        expect(self.refuse(site, "", "WARNING: the cluster serves, but"), "--revision")
+        self.refuse(site, "--dry-run", "--accept-partial")
+        node.succeed("holdfast recover --survivor")
 
 
 class PlanOnOneScreen(Recovery):
@@ -588,11 +614,11 @@ class MembersRefuseTheirHashes(Recovery):
             holdfast ctl user add healthcheck-client --no-password; holdfast ctl user grant-role healthcheck-client all
             holdfast ctl auth enable)""")
         warning = "data was not compared with that of cp2"
-        expect(site.first.succeed("holdfast recover --dry-run"), "Nothing to do", warning)
+        expect(site.first.succeed(falls_short("holdfast recover --dry-run")), "Nothing to do", warning)
         site.first.succeed("systemctl stop etcd; rm /etc/holdfast/agent.yaml")
         site.bring_keys()
         vault = "--from s3://backups/prod --keys keys.yaml --credentials agent.env"
-        expect(site.first.succeed(f"holdfast recover --yes {vault}"), "This node works again", warning)
+        expect(site.first.succeed(falls_short(f"holdfast recover --yes {vault}")), "etcd serves", warning)
 
 
 class LostNode(Recovery):
@@ -813,7 +839,9 @@ def follow(emergency, kind, blocks, programs, done, signed):
                 if block.section != section:
                     section = block.section
                     emergency.before(site, section)
-                script = f"{block.script} && false || test $? = {emergency.code}" if emergency.code else block.script
+                # Each page undoes one member of several.
+                code = 3 if block.script.startswith("holdfast undo") else emergency.code
+                script = f"{block.script} && false || test $? = {code}" if code else block.script
                 well, printed = site.nodes[block.machine].run(script)
                 if not well:
                     place = f"docs/runbooks/{block.page}:{block.line}, on {block.machine}"

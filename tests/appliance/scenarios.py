@@ -254,6 +254,33 @@ def last_writes_and_going_back() -> None:
     assert max(keys & members[0].keys()) == early
 
 
+def time_behind_a_hole() -> None:
+    cluster = Cluster(1)
+    (only,) = cluster.members
+
+    def store(key: str) -> set[Path]:
+        wait_for("the write", lambda: only.call("kv/put", key=key.encode()))
+        only.retries("get", key)
+        return set(cluster.vault.glob("c/*/log/*/*"))
+
+    only.start()
+    wait_for("the member", only.is_ready)
+    only.retries("backup")
+    early = store("early")
+    hole = store("lost") - early
+    store("late")
+    for path in hole:
+        path.unlink()
+    # A time is read to the second.
+    second = int(time.time()) + 1
+    wait_for("the next second", lambda: time.time() > second)
+    recover = ["member", "recover", "--time", time.strftime("%FT%TZ", time.gmtime(second))]
+    only.refuses("--accept-partial", *recover)
+    assert only.keys() == {"early", "lost", "late"}
+    done = only.command(*recover, "--accept-partial")
+    assert done.returncode == 3 and only.keys() == {"early"}, done
+
+
 def rolled_back_alone() -> None:
     cluster = Cluster(1)
     (only,) = cluster.begin()
@@ -615,4 +642,4 @@ OTHERS = [growing_and_shrinking, declared_lost, last_writes_and_going_back, movi
           rolled_back_alone, rolled_back_follower, wrong_volume, same_installation,
           vault_created_again, full_volume_and_quota, damaged_vault, new_vault, same_revision,
           damaged_last_snapshot, late_log_object, different_data, history_beyond_the_quota,
-          killed_after_shrinking]
+          killed_after_shrinking, time_behind_a_hole]

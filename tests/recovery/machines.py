@@ -77,6 +77,14 @@ def recover(node, flags="", code=0, vault=VAULT):
     return json.loads(done.stdout)
 
 
+def recover_at_new_address(node, flags="", vault=VAULT):
+    """Only the change of address may remain, and does so as long as the vault has the old one."""
+    report = json.loads(rig("on", node, script=f"holdfast recover {vault} --yes -o json {flags}", codes=(0, 3)).stdout)
+    remaining = {caveat["kind"] for caveat in report["caveats"] if caveat["weight"] != "note"}
+    expect(remaining == (set() if report["ok"] else {"address_changed"}), report)
+    return report
+
+
 def recovers(node, way, flags="", vault=VAULT):
     report = recover(node, flags, vault=vault)
     expect(report["plan"]["way"] == way and report["changed"], report["plan"])

@@ -9,7 +9,8 @@ import shutil
 import time
 
 from checks import set_up, wait_until_protected, wait_until_stored
-from machines import FOLDER, PEERS, VAULT, begin, each, eventually, expect, expect_in, on, recover, refuses, replace, write_file
+from machines import (FOLDER, PEERS, VAULT, begin, each, eventually, expect, expect_in, on, recover, recover_at_new_address,
+                      refuses, replace, write_file)
 
 ADDRESSES = {"e1": "10.0.0.1", "e2": "10.0.0.2", "e3": "10.0.0.3"}
 NODES = tuple(ADDRESSES)
@@ -127,7 +128,7 @@ def with_one_command(cluster):
     on("e2", "mv /shared/programs/away /shared/programs/etcdutl")
     kill("e2", "", f"test -e {cluster.folder}/server/db/reset-flag")
     eventually(lambda: on("e2", "test -z \"$(pgrep -f 'cluster-rese[t]')\""))
-    recover("e2", "--finish")
+    expect(not recover_at_new_address("e2", "--finish")["ok"], "the new address is no remaining step")
     on("e2", "holdfast undo --yes")
     eventually(lambda: on("e2", f"systemctl is-active {cluster.unit}"))
     expect(cluster.identity("e2") == installed, "the installer's cluster is not back")
@@ -138,12 +139,12 @@ def with_one_command(cluster):
     refuses("e2", "give --revision", "--finish")
     on("e2", "holdfast undo --yes")
     kill("e2", "", has_started)
-    first = recover("e2", "--finish")
+    first = recover_at_new_address("e2", "--finish")
     expect("--cluster-reset" not in str(first["plan"]["steps"]), first)
     expect(first["outcome"]["remaining"] == ["e1", "e3"] and AGENT_TOKEN not in json.dumps(first), first)
     refuses("e1", "etcd still runs on e2", "--finish")
     for node in ("e1", "e3"):
-        recover(node, vault=first["next_command"].removeprefix("holdfast recover"))
+        recover_at_new_address(node, vault=first["next_command"].removeprefix("holdfast recover"))
     return new
 
 

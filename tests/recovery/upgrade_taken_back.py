@@ -3,7 +3,7 @@
 import json
 
 from checks import Kubernetes, expect_working_after_reboot, note_moment, set_up, wait_until_file_stored
-from machines import begin, eventually, expect, expect_in, files, on, recovers, refuses, rig
+from machines import begin, eventually, expect, expect_in, files, on, recover, refuses, rig
 
 NODE = "node1"
 OLD, NEW = "1.33.4", "1.34.3"
@@ -56,7 +56,10 @@ def upgrade_taken_back():
     expect((files(NODE), on(NODE, "pgrep -x 'etcd|kubelet'")) == before, "a refusal has changed the node")
 
     rig("programs", NODE, OLD)
-    recovers(NODE, "restore", back, vault="")
+    report = recover(NODE, back, 3, vault="")
+    expect(report["plan"]["way"] == "restore" and report["changed"], report)
+    (pending,) = report["outcome"]["pending"]
+    expect_in(pending, "must be downgraded")
     eventually(lambda: expect_version(OLD))
     expect(not on(NODE, f"kubectl get secret {later} --ignore-not-found"), "the data has not gone back")
     expect_working_after_reboot(cluster, [NODE])
