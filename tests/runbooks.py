@@ -513,7 +513,8 @@ class NewerReplica(Recovery):
         node.succeed(f"({CLIENT}; holdfast ctl get {LAST} | grep there)")
         # As the page says.
         node.succeed("sed -i '/^  replicas: /d; s|backups/prod|backups/second|' /etc/holdfast/agent.yaml")
-        expect(node.succeed("holdfast setup --credentials agent.env"), "The agent runs", "names the vault's former address")
+        expect(node.succeed("holdfast setup --credentials agent.env 2>&1 && false || test $? = 3"),
+               "The agent runs", "names the vault's former address")
 
 
 class LostWrites(Recovery):

@@ -234,6 +234,7 @@ pub(crate) fn of_round(error: &RoundError) -> Option<Failure> {
 
 fn of_agent(error: &AgentError) -> Option<Failure> {
     match error {
+        AgentError::Job { kind, .. } => Some(*kind),
         AgentError::Refused(_) => Some(Failure::Refused),
         _ => None,
     }

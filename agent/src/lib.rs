@@ -36,4 +36,4 @@ mod stores;
 pub mod vaults;
 
 pub use config::{Config, ConfigError};
-pub use daemon::run::{AgentError, Mode, Outcome, Parts, run};
+pub use daemon::run::{AgentError, Mode, Parts, RunEnd, run};

@@ -27,11 +27,13 @@ mod majority;
 mod old_keys;
 mod plan;
 mod recognition;
+mod shortfall;
 mod store;
 mod take;
 mod whole;
 
 pub use error::{RoundError, chain_kind};
+pub use shortfall::{Cause, Shortfall};
 pub use take::MemberSnapshot;
 
 use crate::config::Config;
@@ -48,6 +50,7 @@ use audit::Checksums;
 
 use from_log::Audit;
 
+use holdfast_policies::outcome::{Caveat, Kind};
 use holdfast_vault::format::{ObjectId, SegmentSettings};
 use holdfast_vault::proto::CatalogueEntry;
 use holdfast_vault::snapshot::{SnapshotError, SnapshotOptions};
@@ -105,11 +108,32 @@ pub struct RoundReport {
     pub alarms: Vec<Alarm>,
     /// What failed, but endangers no snapshot yet.
     pub warnings: Vec<String>,
+    /// Why this snapshot is less than a whole backup. The alarms and warnings may repeat these.
+    pub shortfalls: Vec<Shortfall>,
     /// Verdicts on contested records, by revision.
     pub verdicts: Vec<((i64, i64), Verdict)>,
     /// Objects that were missing while the round stored its records. Their content was stored
     /// again.
     pub lost: Vec<ObjectId>,
+}
+
+impl RoundReport {
+    /// Adds a shortfall that `status` shows as a warning.
+    pub(crate) fn fall_short(&mut self, cause: Cause, text: Option<impl Into<String>>) {
+        if let Some(shortfall) = text.map(|text| cause.because(text)) {
+            self.warnings.push(shortfall.text.clone());
+            self.shortfalls.push(shortfall);
+        }
+    }
+
+    /// The shortfalls, and a note for each other warning.
+    pub fn caveats(&self) -> Vec<Caveat> {
+        let is_repeated = |text: &String| self.shortfalls.iter().any(|one| one.text == *text);
+        let notes = self.warnings.iter().filter(|text| !is_repeated(text)).map(|text| {
+            Caveat::new(Kind::AgentAlarm, format!("the snapshot was saved, but {text}"))
+        });
+        notes.chain(self.shortfalls.iter().map(Shortfall::caveat)).collect()
+    }
 }
 
 /// A snapshot in the vault that has not been read back yet.

@@ -5,7 +5,7 @@ use crate::support::{Site, database, eventually, free_port, page, parts};
 use holdfast_agent::context::Context;
 use holdfast_agent::daemon::cycle::Job;
 use holdfast_agent::daemon::jobs::Worker;
-use holdfast_agent::daemon::run::{AgentError, Outcome, daemon, once};
+use holdfast_agent::daemon::run::{AgentError, RunEnd, daemon, once};
 use holdfast_agent::report::metrics::{JobLabel, Metrics};
 use holdfast_agent::report::shared::Shared;
 use holdfast_agent::report::state::{AgentState, Lock, StateError};
@@ -43,7 +43,7 @@ async fn the_daemon_runs_a_round_serves_its_pages_and_stops_on_sigterm() {
     assert!(matches!(refused, AgentError::State(StateError::Locked { .. })), "{refused}");
 
     terminate.send(()).await.unwrap();
-    assert_eq!(running.await.unwrap().unwrap(), Outcome::Stopped);
+    assert_eq!(running.await.unwrap().unwrap(), RunEnd::Stopped);
     assert_eq!(site.open().await.snapshots().len(), 1);
 }
 
@@ -60,7 +60,7 @@ async fn agent_once_asks_a_running_agent_for_the_round() {
     let first = state_file().last_round_ms;
 
     let (_second, signals) = mpsc::channel(1);
-    let Outcome::Round(round) = once(config.clone(), parts(), signals).await.unwrap() else {
+    let RunEnd::Round(round) = once(config.clone(), parts(), signals).await.unwrap() else {
         panic!("the running agent does the round")
     };
     assert!(round.stored && round.entry.revision > 0 && round.endpoint == url, "{round:?}");
@@ -101,8 +101,7 @@ async fn a_failed_prune_after_a_stored_snapshot_is_a_warning() {
     let _ = std::fs::remove_file(&hint);
     std::fs::create_dir_all(hint.join("in the way")).unwrap();
     let (_terminate, signals) = mpsc::channel(1);
-    let Outcome::Round(report) = once(site.config(&url, ""), parts(), signals).await.unwrap()
-    else {
+    let RunEnd::Round(report) = once(site.config(&url, ""), parts(), signals).await.unwrap() else {
         panic!("one round was asked for")
     };
     assert!(report.stored);
@@ -195,7 +194,7 @@ async fn sigterm_stops_a_stalled_round_after_the_grace_period() {
     eventually("the stream", || fake.streams.load(Ordering::SeqCst) > 0).await;
     let asked = Instant::now();
     terminate.send(()).await.unwrap();
-    assert_eq!(running.await.unwrap().unwrap(), Outcome::Stopped);
+    assert_eq!(running.await.unwrap().unwrap(), RunEnd::Stopped);
     let took = asked.elapsed();
     assert!(took >= Duration::from_millis(900) && took < Duration::from_secs(8), "{took:?}");
     assert_eq!(site.open().await.snapshots().len(), 0);

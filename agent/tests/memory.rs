@@ -8,7 +8,7 @@ use holdfast_agent::context::Context;
 use holdfast_agent::daemon::cycle::Job;
 use holdfast_agent::daemon::drill::Drill;
 use holdfast_agent::daemon::jobs::Worker;
-use holdfast_agent::daemon::run::{AgentError, Outcome, Parts, daemon, once};
+use holdfast_agent::daemon::run::{AgentError, Parts, RunEnd, daemon, once};
 use holdfast_agent::daemon::socket::notify_of_findings;
 use holdfast_agent::report::metrics::Metrics;
 use holdfast_agent::report::shared::Shared;
@@ -189,7 +189,7 @@ async fn after_a_failed_drill(site: &Site, url: &str, drill: &Arc<FakeDrill>) ->
 struct Running {
     address: SocketAddr,
     terminate: mpsc::Sender<()>,
-    running: tokio::task::JoinHandle<Result<Outcome, AgentError>>,
+    running: tokio::task::JoinHandle<Result<RunEnd, AgentError>>,
 }
 
 impl Running {

@@ -8,7 +8,7 @@ use holdfast_agent::config::Config;
 use holdfast_agent::context::Context;
 use holdfast_agent::daemon::cycle::Job;
 use holdfast_agent::daemon::jobs::Worker;
-use holdfast_agent::daemon::run::{Outcome, Parts, once};
+use holdfast_agent::daemon::run::{Parts, RunEnd, once};
 use holdfast_agent::report::metrics::Metrics;
 use holdfast_agent::report::shared::Shared;
 use holdfast_agent::report::state::AgentState;
@@ -124,7 +124,7 @@ impl Place {
     async fn once(&self) -> Result<Vec<String>, String> {
         let (_terminate, signals) = mpsc::channel(1);
         match once(self.config(), self.parts(), signals).await {
-            Ok(Outcome::Round(report)) => {
+            Ok(RunEnd::Round(report)) => {
                 Ok(report.alarms.into_iter().map(|alarm| alarm.text).collect())
             }
             other => Err(other.unwrap_err().to_string()),

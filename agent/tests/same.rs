@@ -2,7 +2,7 @@
 
 use crate::support::fake::{Fake, Fault};
 use crate::support::{Site, database, parts};
-use holdfast_agent::daemon::run::{Outcome, once};
+use holdfast_agent::daemon::run::{RunEnd, once};
 use holdfast_agent::snapshot::RoundReport;
 use holdfast_bolt::Db;
 use holdfast_vault::proto::Facts;
@@ -13,8 +13,8 @@ use tokio::sync::mpsc;
 async fn round(site: &Site, url: &str) -> RoundReport {
     let (_terminate, signals) = mpsc::channel(1);
     match once(site.config(url, ""), parts(), signals).await.unwrap() {
-        Outcome::Round(report) => *report,
-        Outcome::Stopped => panic!("one round was asked for"),
+        RunEnd::Round(report) => *report,
+        RunEnd::Stopped => panic!("one round was asked for"),
     }
 }
 

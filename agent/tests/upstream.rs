@@ -1,7 +1,7 @@
 //! Tests of whole rounds against upstream's etcd into a local vault.
 
 use crate::support::{Etcd, Site, parts};
-use holdfast_agent::daemon::run::{AgentError, Outcome, daemon, once};
+use holdfast_agent::daemon::run::{AgentError, RunEnd, daemon, once};
 use holdfast_agent::etcd::survey::survey;
 use holdfast_agent::report::state::AgentState;
 use holdfast_agent::snapshot::RoundReport;
@@ -15,8 +15,8 @@ use tokio::sync::mpsc;
 async fn round(site: &Site, etcd: &Etcd) -> RoundReport {
     let (_terminate, signals) = mpsc::channel(1);
     match once(site.config(&etcd.endpoint, ""), parts(), signals).await.unwrap() {
-        Outcome::Round(report) => *report,
-        Outcome::Stopped => panic!("one round was asked for"),
+        RunEnd::Round(report) => *report,
+        RunEnd::Stopped => panic!("one round was asked for"),
     }
 }
 
@@ -118,7 +118,7 @@ async fn another_cluster_is_refused() {
 }
 
 /// Runs a round of two agents at the same time.
-async fn both(site: &Site, etcd: &Etcd) -> [Result<Outcome, AgentError>; 2] {
+async fn both(site: &Site, etcd: &Etcd) -> [Result<RunEnd, AgentError>; 2] {
     let agent = |name: &str| {
         let mut config = site.config(&etcd.endpoint, "prune: {enabled: false}\n");
         config.state_directory = site.path(name);
@@ -139,7 +139,7 @@ async fn two_agents_at_the_same_time_lose_nothing() {
     }
     let mut seen = Vec::new();
     for outcome in both(&site, &etcd).await {
-        let Outcome::Round(report) = outcome.unwrap() else { panic!("a round was asked for") };
+        let RunEnd::Round(report) = outcome.unwrap() else { panic!("a round was asked for") };
         assert_eq!(live_records(&site, report.entry.number).await, 50);
         seen.push((report.entry.number, report.stored));
     }
@@ -164,8 +164,8 @@ async fn two_agents_during_writes_begin_no_new_lineage() {
         for _ in 0..3 {
             for outcome in both(&site, &etcd).await {
                 match outcome {
-                    Ok(Outcome::Round(report)) => assert!(report.alarms.is_empty(), "{report:?}"),
-                    Ok(Outcome::Stopped) => panic!("a round was asked for"),
+                    Ok(RunEnd::Round(report)) => assert!(report.alarms.is_empty(), "{report:?}"),
+                    Ok(RunEnd::Stopped) => panic!("a round was asked for"),
                     Err(error) => {
                         assert!(error.to_string().contains("behind the vault"), "{error}");
                     }
@@ -195,8 +195,8 @@ async fn damage_found_by_a_check_is_repaired_by_the_next_round() {
         let (_terminate, signals) = mpsc::channel(1);
         let config = site.config(&etcd.endpoint, "prune: {enabled: false}\n");
         match once(config, parts(), signals).await.unwrap() {
-            Outcome::Round(report) => *report,
-            Outcome::Stopped => panic!("one round was asked for"),
+            RunEnd::Round(report) => *report,
+            RunEnd::Stopped => panic!("one round was asked for"),
         }
     };
     let first = round().await;
@@ -250,7 +250,7 @@ async fn the_daemon_runs_a_drill_of_its_snapshot() {
     })
     .await;
     terminate.send(()).await.unwrap();
-    assert_eq!(running.await.unwrap().unwrap(), Outcome::Stopped);
+    assert_eq!(running.await.unwrap().unwrap(), RunEnd::Stopped);
     let entry = site.open().await.snapshots().pop().unwrap();
     assert!(entry.proven_level > 6, "the drill booted the snapshot: {}", entry.proven_level);
     let state = AgentState::load(&state).unwrap();

@@ -4,8 +4,8 @@ use super::access::CredentialsArgument;
 use super::logging::{self, LogArguments};
 use super::progress::Progress;
 use super::server::{FRAME_PURGE_DELAY_MS, restart_with_purge_delay};
-use crate::cli::legacy::ExitCode;
-use anyhow::bail;
+use crate::cli::document::Document;
+use anyhow::{bail, ensure};
 use clap::Args;
 use holdfast_agent::config::ConfigError;
 use holdfast_agent::daemon::checks::{Check, Report};
@@ -14,8 +14,10 @@ use holdfast_agent::daemon::socket::{self, Answer, AskError, Request};
 use holdfast_agent::etcd::progress::stream_progress;
 use holdfast_agent::report::state::AgentState;
 use holdfast_agent::snapshot::RoundReport;
-use holdfast_agent::{Config, Mode, Outcome, Parts};
+use holdfast_agent::{Config, Mode, Parts, RunEnd};
+use holdfast_policies::outcome::{Caveat, Failure, Kind, Outcome};
 use holdfast_restore::text;
+use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -68,27 +70,29 @@ impl Reload for ConfigFile {
     }
 }
 
-fn reload(config: &Config, file: &Path) -> anyhow::Result<ExitCode> {
+fn reload(config: &Config, file: &Path) -> anyhow::Result<Document> {
     let directory = &config.state_directory;
     match super::runtime()?
         .block_on(socket::ask(directory, &Request::Reload { file: std::path::absolute(file)? }))
     {
         Ok(Answer::Noted) => outln!("The agent runs with the new configuration."),
-        Ok(Answer::Refused(reason)) => bail!("the agent has refused the reload: {reason}"),
+        Ok(Answer::Refused(reason)) => {
+            bail!(Failure::Refused.because(format!("the agent has refused the reload: {reason}")))
+        }
         Ok(_) => bail!("the agent gave an answer that is none to this request"),
         Err(error @ AskError::NoAgent(_)) => {
             bail!("{}: {error}; a changed stateDirectory needs a restart", directory.display())
         }
         Err(error) => bail!("{error}; see its log"),
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(Document::object(json!({"file": file.to_string_lossy()})))
 }
 
 pub(crate) fn run(
     arguments: &AgentArguments,
     log: &LogArguments,
-    outcome: &holdfast_policies::outcome::Outcome,
-) -> anyhow::Result<ExitCode> {
+    outcome: &Outcome,
+) -> anyhow::Result<Document> {
     restart_with_purge_delay(if arguments.once { FRAME_PURGE_DELAY_MS } else { 0 });
     let mut config = Config::load(&arguments.config)?;
     config.vault.credentials = arguments.credentials.or(config.vault.credentials)?;
@@ -100,31 +104,45 @@ pub(crate) fn run(
         return test_hooks(&config, &arguments.config);
     }
     if arguments.once {
-        return once(config, arguments.take_over).map(|_| ExitCode::SUCCESS);
+        return once(config, arguments.take_over, outcome).map(Document::object);
     }
     holdfast_appliance::end_with_parent();
     let file = ConfigFile { path: arguments.config.clone(), log: log.clone() };
     let parts = Parts { reload: Some(Arc::new(file)), ..Parts::new(super::access::connect()) };
     holdfast_agent::run(config, Mode::Daemon, parts)?;
-    Ok(ExitCode::SUCCESS)
+    Ok(Document::object(json!({})))
 }
 
-/// Takes one backup, and prints its result.
-pub(super) fn once(config: Config, takes_over: bool) -> anyhow::Result<RoundReport> {
+/// Takes one backup, prints its result, and gives that as JSON.
+pub(super) fn once(config: Config, takes_over: bool, outcome: &Outcome) -> anyhow::Result<Value> {
     let mode = if takes_over { Mode::TakeOver } else { Mode::Once };
     let directory = config.state_directory.clone();
     let progress = Progress::start("Receiving", stream_progress);
-    let outcome = holdfast_agent::run(config, mode, Parts::new(super::access::connect()));
+    let ended = holdfast_agent::run(config, mode, Parts::new(super::access::connect()));
     drop(progress);
-    let Outcome::Round(report) = outcome? else { bail!("stopped by a signal") };
+    let RunEnd::Round(report) = ended? else { bail!("stopped by a signal") };
     print(&report, &AgentState::load(&directory).unwrap_or_default().cluster_name);
-    Ok(*report)
+    outcome.extend(report.caveats());
+    outcome.extend_shown(report.alarms.iter().map(|alarm| Caveat::new(Kind::AgentAlarm, alarm)));
+    Ok(json!({
+        "stored": report.stored,
+        "snapshot": report.entry.number,
+        "revision": report.entry.revision,
+        "records": report.entry.record_count,
+        "added_bytes": if report.stored { report.entry.uploaded_bytes } else { 0 },
+        "alarms": Vec::from_iter(report.alarms.iter().map(ToString::to_string)),
+        "warnings": report.warnings,
+    }))
 }
 
-fn test_hooks(config: &Config, file: &Path) -> anyhow::Result<ExitCode> {
-    if config.hooks.is_none() {
-        bail!("{} has no `hooks:` section: add one with a url, a command, or both", file.display());
-    }
+fn test_hooks(config: &Config, file: &Path) -> anyhow::Result<Document> {
+    ensure!(
+        config.hooks.is_some(),
+        Failure::Configuration.because(format!(
+            "{} has no `hooks:` section: add one with a url, a command, or both",
+            file.display()
+        ))
+    );
     let Report { runner, hooks: results, .. } =
         super::runtime()?.block_on(Check::Hooks.run(config, &super::access::connect()))?;
     for result in &results {
@@ -140,8 +158,13 @@ fn test_hooks(config: &Config, file: &Path) -> anyhow::Result<ExitCode> {
         outln!("heartbeat: not tested, because a call means that the cluster is protected");
     }
     outln!("{runner}");
-    let all_accepted = results.iter().all(|result| result.answer.is_ok());
-    Ok(if all_accepted { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let hooks = Vec::from_iter(results.iter().map(|result| {
+        let (answer, error) = (result.answer.as_ref().ok(), result.answer.as_ref().err());
+        json!({"hook": result.hook, "answer": answer, "error": error})
+    }));
+    let has_failed = results.iter().any(|result| result.answer.is_err());
+    let failure = has_failed.then(|| Failure::Other.because("a hook has not accepted the message"));
+    Ok(Document::object(json!({"hooks": hooks, "checked_by": runner})).failed_with(failure))
 }
 
 fn print(report: &RoundReport, cluster: &str) {
@@ -168,8 +191,5 @@ fn print(report: &RoundReport, cluster: &str) {
     }
     for alarm in &report.alarms {
         outln!("  ALARM: {alarm}");
-    }
-    for warning in &report.warnings {
-        errln!("Warning: the snapshot was saved, but {warning}");
     }
 }

@@ -1,17 +1,16 @@
 //! `holdfast backup`: one run of the agent, with its configuration or with one made of flags.
 
 use super::access::{CredentialsArgument, DEFAULT_CONFIG, connect};
-use super::contract::Output;
 use super::logging::{self, LogArguments};
 use super::target::{TargetArguments, path_in, user_state_directory};
-use super::{agent, creation, describe, runtime};
-use crate::cli::legacy::ExitCode;
-use anyhow::{Context, anyhow, bail, ensure};
+use super::{agent, creation, failure, runtime};
+use crate::cli::document::Document;
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 use holdfast_agent::Config;
 use holdfast_agent::config::LogConfig;
 use holdfast_agent::vaults::{self, OpenError, VaultPlace};
-use holdfast_policies::outcome::Outcome;
+use holdfast_policies::outcome::{Failure, Kind, Outcome};
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::ownership::create_private_folders;
 use holdfast_vault::{Vault, VaultError};
@@ -25,7 +24,8 @@ const NO_RESULT: &str = "holdfast_agent::daemon::jobs::round=off,holdfast_agent:
 #[command(
     after_help = "Without --to, this is `holdfast agent --once`: it uses the configuration, \
     and asks the agent if that runs. With --to, it uses neither, keeps its state in \
-    ~/.local/state/holdfast, and leaves old snapshots to `holdfast vault prune`."
+    ~/.local/state/holdfast, and leaves old snapshots to `holdfast vault prune`. Exit code 3: \
+    the snapshot is stored, but falls short."
 )]
 pub(crate) struct BackupArguments {
     /// Create the vault if there is none, and for a new vault a missing key file
@@ -44,9 +44,6 @@ pub(crate) struct BackupArguments {
     /// The agent's configuration [default: /etc/holdfast/agent.yaml] [env: HOLDFAST_CONFIG]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Output format
-    #[arg(short, long, value_enum, default_value_t = Output::Table)]
-    output: Output,
     #[command(flatten)]
     credentials: CredentialsArgument,
     #[command(flatten)]
@@ -57,7 +54,7 @@ pub(crate) fn run(
     arguments: &BackupArguments,
     log: &LogArguments,
     outcome: &Outcome,
-) -> anyhow::Result<ExitCode> {
+) -> anyhow::Result<Document> {
     super::server::restart_with_purge_delay(super::server::FRAME_PURGE_DELAY_MS);
     let mut config = arguments.config()?;
     config.vault.credentials = arguments.credentials.or(config.vault.credentials)?;
@@ -66,29 +63,20 @@ pub(crate) fn run(
     let level = format!("{NO_RESULT},{}", if is_default { "warn" } else { &config.log.level });
     logging::start(log, Some(&LogConfig { level, ..config.log }));
     if arguments.init || !config.has_file() {
-        let vault = runtime()?.block_on(arguments.open(&config))?;
+        let vault = runtime()?.block_on(arguments.open(&config, outcome))?;
         if !config.has_file() {
             config.state_directory.push(vault.access().cluster().to_string());
         }
     }
     // Some errors advise a change in this directory, whose name the user cannot guess.
     let own = (!config.has_file()).then(|| config.state_directory.clone());
-    let report = agent::once(config, arguments.take_over).map_err(|error| match own {
-        Some(path) => anyhow!("{} (state directory: {})", describe(&error), path.display()),
+    let fields = agent::once(config, arguments.take_over, outcome).map_err(|error| match own {
+        Some(path) => {
+            failure::reword(&error, |text| format!("{text} (state directory: {})", path.display()))
+        }
         None => error,
     })?;
-    if arguments.output == Output::Json {
-        crate::cli::legacy::set(serde_json::json!({
-            "stored": report.stored,
-            "snapshot": report.entry.number,
-            "revision": report.entry.revision,
-            "records": report.entry.record_count,
-            "added_bytes": if report.stored { report.entry.uploaded_bytes } else { 0 },
-            "alarms": Vec::from_iter(report.alarms.iter().map(ToString::to_string)),
-            "warnings": report.warnings,
-        }));
-    }
-    Ok(ExitCode::SUCCESS)
+    Ok(Document::object(fields))
 }
 
 impl BackupArguments {
@@ -96,10 +84,12 @@ impl BackupArguments {
         if self.target.to.is_none() {
             let named = self.config.clone().or_else(|| path_in("HOLDFAST_CONFIG"));
             return match Config::load(named.as_deref().unwrap_or(DEFAULT_CONFIG.as_ref())) {
-                Err(error) if error.is_missing() && named.is_none() => bail!(
-                    "{DEFAULT_CONFIG} does not exist. Give --config, or name the vault as in \
+                Err(error) if error.is_missing() && named.is_none() => {
+                    bail!(Failure::Configuration.because(format!(
+                        "{DEFAULT_CONFIG} does not exist. Give --config, or name the vault as in \
                      `holdfast backup --to ./vault --keys keys.yaml --init`"
-                ),
+                    )))
+                }
                 loaded => Ok(loaded?),
             };
         }
@@ -117,7 +107,7 @@ impl BackupArguments {
     }
 
     /// Opens the vault, or with `--init` creates it.
-    async fn open(&self, config: &Config) -> anyhow::Result<Vault> {
+    async fn open(&self, config: &Config, outcome: &Outcome) -> anyhow::Result<Vault> {
         let address = config.vault.address()?;
         let lacks_vault = creation::lacks_vault(config).await;
         let opened = vaults::open_or_repair(config, &connect(), None, None).await;
@@ -125,15 +115,18 @@ impl BackupArguments {
             let was_used = !config.has_file() && config.state_directory.exists();
             let loss = format!("the vault that earlier backups used is no longer at {address}");
             match (self.init, was_used) {
-                (false, false) => bail!("{address} has no vault; add --init to create one"),
-                (false, true) => bail!(
+                (false, false) => bail!(
+                    Failure::NoVault
+                        .because(format!("{address} has no vault; add --init to create one"))
+                ),
+                (false, true) => bail!(Failure::NoVault.because(format!(
                     "{loss}. Check that its disk is mounted, and run `holdfast vault check` on it. \
                      To create an empty vault instead, add --init"
-                ),
-                (true, true) => errln!("Warning: {loss}."),
+                ))),
+                (true, true) => outcome.add(Kind::VaultReplaced, loss),
                 (true, false) => {}
             }
-            return self.create(config).await;
+            return self.create(config, outcome).await;
         }
         if let Some(file) = config.vault.encryption_config.as_ref().filter(|_| self.init) {
             ensure!(
@@ -148,13 +141,16 @@ impl BackupArguments {
             Err(OpenError::Vault(
                 error @ (VaultError::Cluster { .. } | VaultError::Chain(ChainError::Empty { .. })),
             )) if self.init && !config.state_directory.exists() => {
-                return self.create(config).await.map_err(|_| error.into());
+                return self.create(config, outcome).await.map_err(|_| error.into());
             }
             opened => opened?,
         };
         ensure!(
             config.has_file() || !vault.store().exists(&vault.access().names().replica()).await?,
-            "{address} is a replica, and a backup to it would end its updates; give the vault itself"
+            Failure::Refused.because(format!(
+                "{address} is a replica, and a backup to it would end its updates; give the vault \
+                 itself"
+            ))
         );
         if let Some(name) = self.name.as_ref().filter(|name| *name != vault.cluster_name()) {
             bail!(
@@ -166,7 +162,7 @@ impl BackupArguments {
         Ok(vault)
     }
 
-    async fn create(&self, config: &Config) -> anyhow::Result<Vault> {
+    async fn create(&self, config: &Config, outcome: &Outcome) -> anyhow::Result<Vault> {
         let name = creation::cluster_name(self.name.as_deref(), config)?;
         let keys = config.vault.encryption_config.as_deref();
         if let Some(file) = keys.filter(|file| !file.exists()) {
@@ -175,7 +171,7 @@ impl BackupArguments {
         }
         let place = VaultPlace::configured(&config.vault, &connect())?;
         place.providers.check_wraps(place.providers.unsealed())?;
-        let vault = creation::create(&place, self.packs.options(&place, name)).await?;
+        let vault = creation::create(&place, self.packs.options(&place, name), outcome).await?;
         outln!("Created a vault at {}", place.address);
         match vault.is_unsealed() {
             true => outln!("This vault is NOT ENCRYPTED."),

@@ -5,7 +5,7 @@ mod init;
 use super::access::{CredentialsArgument, DEFAULT_CONFIG, connect};
 use super::contract::Output;
 use super::{runtime, table::Table};
-use crate::cli::legacy::ExitCode;
+use crate::cli::document::Document;
 use clap::{Args, Subcommand};
 use holdfast_agent::Config;
 use holdfast_agent::daemon::checks::{Check, Report, Runner};
@@ -43,14 +43,14 @@ pub(crate) struct CheckArguments {
     output: Output,
 }
 
-pub(crate) fn run(command: ConfigCommand, outcome: &Outcome) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(command: ConfigCommand, outcome: &Outcome) -> anyhow::Result<Document> {
     match command {
-        ConfigCommand::Init(arguments) => init::run(&arguments),
-        ConfigCommand::Check(arguments) => check(&arguments),
+        ConfigCommand::Init(arguments) => init::run(&arguments, outcome),
+        ConfigCommand::Check(arguments) => check(&arguments, outcome),
     }
 }
 
-fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode> {
+fn check(arguments: &CheckArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let mut config = Config::load(arguments.config.as_ref().unwrap_or(&arguments.file))?;
     config.vault.credentials = arguments.credentials.or(config.vault.credentials)?;
     let token = super::random_token()?;
@@ -62,15 +62,11 @@ fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode> {
         runtime()?.block_on(check.run(&config, &connect()))?
     };
     let file = config.path.display().to_string();
-    match arguments.output {
-        Output::Json => {
-            let report = json!({"file": file, "findings": findings, "checked_by": runner});
-            crate::cli::legacy::set(serde_json::to_value(&report)?);
-        }
-        Output::Table => print(&file, &findings, &runner, arguments.connect),
+    if arguments.output == Output::Table {
+        print(&file, &findings, &runner, arguments.connect);
     }
-    let failed = findings.iter().any(|finding| finding.verdict == Verdict::Fail);
-    Ok(if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    outcome.extend_shown(findings.iter().filter_map(Finding::caveat));
+    Ok(Document::object(json!({"file": file, "findings": findings, "checked_by": runner})))
 }
 
 fn print(file: &str, findings: &[Finding], runner: &Runner, connected: bool) {

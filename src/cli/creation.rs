@@ -1,11 +1,13 @@
 //! Creates vaults, key files and configurations, and overwrites none.
 
 use super::access::connect;
+use super::consent::{self, Consent};
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
 use holdfast_agent::Config;
 use holdfast_agent::report::state::AgentState;
 use holdfast_agent::vaults::VaultPlace;
+use holdfast_policies::outcome::{Failure, Kind, Outcome};
 use holdfast_vault::format::ROOT_NAME;
 use holdfast_vault::ownership::create_private_folders;
 use holdfast_vault::{Vault, VaultOptions};
@@ -55,15 +57,22 @@ pub(super) async fn lacks_vault(config: &Config) -> anyhow::Result<bool> {
         && AgentState::load(&config.state_directory).is_ok_and(|it| it.witness.is_some());
     ensure!(
         !is_new || !has_backed_up,
-        "{} has no vault, but this node has backed up before: see docs/runbooks/stolen-credentials.md, or remove agent.json in {} to begin anew",
-        place.address,
-        config.state_directory.display()
+        Failure::NoVault.because(format!(
+            "{} has no vault, but this node has backed up before: see \
+             docs/runbooks/stolen-credentials.md, or remove agent.json in {} to begin anew",
+            place.address,
+            config.state_directory.display()
+        ))
     );
     Ok(is_new)
 }
 
 /// Creates a vault, but not over what is left of a deleted one.
-pub(super) async fn create(place: &VaultPlace, options: VaultOptions) -> anyhow::Result<Vault> {
+pub(super) async fn create(
+    place: &VaultPlace,
+    options: VaultOptions,
+    outcome: &Outcome,
+) -> anyhow::Result<Vault> {
     let store = place.store(true)?;
     if !store.exists(ROOT_NAME).await?
         && let Some(hidden) = place.hidden(&store).await
@@ -72,9 +81,11 @@ pub(super) async fn create(place: &VaultPlace, options: VaultOptions) -> anyhow:
     {
         // What is left of it would be taken for a vault that lacks only its root.
         let is_empty = store.folders("c").await?.is_empty();
-        anyhow::ensure!(is_empty, "choose another prefix, since there is a vault here: {hidden}");
-        errln!("Warning: there was a vault here before: {hidden}");
+        let text = format!("choose another prefix, since there is a vault here: {hidden}");
+        ensure!(is_empty, Failure::Refused.because(text));
+        outcome.add(Kind::VaultHidden, format!("there was a vault here before: {hidden}"));
     }
+    consent::permit(outcome, Consent::Implied)?;
     Ok(Vault::init(store, options).await?)
 }
 
@@ -109,8 +120,18 @@ pub(super) fn write_new(path: &Path, text: &str) -> anyhow::Result<()> {
     };
     match write() {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            bail!("{} exists already, and was not changed", path.display())
+            let text = format!("{} exists already, and was not changed", path.display());
+            bail!(Failure::Refused.because(text))
         }
         written => written.with_context(|| format!("cannot write {}", path.display())),
     }
+}
+
+/// Prints something new that is stored nowhere, also with `--quiet`, and leaves no copy of it.
+pub(super) fn print_new(text: &str) -> anyhow::Result<()> {
+    let (mut unbuffered, _) = super::output::data().into_parts();
+    let written = unbuffered.write_all(text.as_bytes()).and_then(|()| unbuffered.flush());
+    let failed =
+        |error| Failure::Output.because(format!("cannot write to standard output: {error}"));
+    Ok(written.map_err(failed)?)
 }

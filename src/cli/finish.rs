@@ -8,6 +8,7 @@ use holdfast_policies::outcome::{Caveat, Failure, Outcome, Refused};
 use holdfast_restore::plan::shell_line;
 use serde_json::json;
 use std::io::{ErrorKind, Write};
+use zeroize::{Zeroize, Zeroizing};
 
 /// Prints how the command has ended, and returns its exit code.
 pub(crate) fn finish(contract: Contract, outcome: &Outcome, ended: anyhow::Result<Document>) -> u8 {
@@ -102,8 +103,16 @@ fn print_json(
             fields["error"] = json!(message);
         }
     }
-    let text = format!("{fields:#}");
-    print(&if is_open { text.replacen('{', "\n  ],", 1) } else { text });
+    // A document with a new recovery key fits, so that no copy of the key is left behind.
+    let mut text = Zeroizing::new(String::with_capacity(16 << 10));
+    let _ = std::fmt::Write::write_fmt(&mut *text, format_args!("{fields:#}"));
+    if let Some(serde_json::Value::String(key)) = fields.get_mut("recovery_key") {
+        key.zeroize();
+    }
+    if is_open {
+        text.replace_range(..1, "\n  ],");
+    }
+    print(&text);
     unread.map_or(Ok(()), Err)
 }
 
@@ -121,7 +130,7 @@ pub(super) fn print_usage_error(message: &str) {
 }
 
 fn print(document: &str) {
-    let mut out = output::data();
+    let (mut out, _) = output::data().into_parts();
     // A failure is recorded, and decides the exit code.
     let _ = writeln!(out, "{document}").and_then(|()| out.flush());
 }

@@ -96,8 +96,8 @@ pub(crate) fn run(arguments: &ReclaimArguments, outcome: &Outcome) -> anyhow::Re
 async fn round(config: &Config) -> Result<RoundReport, Error> {
     let (_never, signals) = tokio::sync::mpsc::channel(1);
     match once_for_reclaim(config.clone(), Parts::new(connect()), signals).await? {
-        holdfast_agent::Outcome::Round(report) => Ok(*report),
-        holdfast_agent::Outcome::Stopped => Err("the backup was stopped".into()),
+        holdfast_agent::RunEnd::Round(report) => Ok(*report),
+        holdfast_agent::RunEnd::Stopped => Err("the backup was stopped".into()),
     }
 }
 

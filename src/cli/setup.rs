@@ -12,18 +12,19 @@ mod variables;
 pub(super) use variables::stores_of;
 
 use super::access::{CredentialsArgument, DEFAULT_CONFIG, connect, given};
-use super::{creation, now_ms, random_token, runtime};
-use crate::cli::legacy::ExitCode;
+use super::consent::{self, Consent};
+use super::document::Document;
+use super::{creation, failure, random_token, runtime};
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
 use holdfast_agent::Config;
 use holdfast_agent::config::detect::{detect, quoted};
 use holdfast_agent::config::{draft, machine, sandbox};
-use holdfast_agent::daemon::preflight::{on_this_machine, over_the_network};
+use holdfast_agent::daemon::preflight::{Finding, on_this_machine, over_the_network, unsupported};
 use holdfast_agent::daemon::socket::{Answer, Request, ask};
 use holdfast_agent::vaults::VaultPlace;
 use holdfast_kube::encryption::keys_in;
-use holdfast_policies::outcome::Outcome;
+use holdfast_policies::outcome::{Failure, Kind, Outcome, Permit};
 use holdfast_restore::control_plane::files::{Disk, Files, Planned, absolute, private_file};
 use holdfast_restore::drill::{DrillRequest, drill};
 use holdfast_restore::point;
@@ -35,6 +36,7 @@ use holdfast_vault::access::sha256;
 use holdfast_vault::format::hex;
 use holdfast_vault::store::Address;
 use holdfast_vault::store::doctor::Verdict;
+use serde_json::{Value, json};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -43,6 +45,8 @@ use tokio::runtime::Runtime;
 const UNIT: &str = "holdfast-agent";
 /// The folder of the file that lets the agent's unit write to a vault in a directory.
 const DROP_INS: &str = "/etc/systemd/system/holdfast-agent.service.d";
+const OTHER_LOGIN: &str =
+    "To give etcd a password or other certificates, see docs/guide/plain-etcd.md";
 
 /// Arguments of `holdfast setup`.
 #[derive(Args)]
@@ -74,7 +78,7 @@ pub(crate) struct SetupArguments {
 }
 
 /// Writes the planned files that are not there.
-fn write(files: &mut Planned) -> anyhow::Result<()> {
+fn write(files: &mut Planned, _: &Permit) -> anyhow::Result<()> {
     for file in std::mem::take(&mut files.writes.0).values().filter(|it| !files.disk.has(&it.path))
     {
         journal::write(&files.disk, file, &destination(&files.disk, &file.path)?)?;
@@ -127,6 +131,7 @@ impl SetupArguments {
         &self,
         config: &mut Config,
         files: &mut Planned,
+        (outcome, permit): (&Outcome, &Permit),
     ) -> anyhow::Result<(Vault, bool)> {
         let own =
             config.vault.encryption_config.clone().context("setup needs an encrypted vault")?;
@@ -154,7 +159,7 @@ impl SetupArguments {
             None if is_new => {
                 let mut key = Planned::on(Disk::own());
                 key.put(private_file(&absolute(&own), creation::new_keys()?.as_bytes()));
-                write(&mut key)?;
+                write(&mut key, permit)?;
             }
             None => bail!(
                 "{} has a vault: give the recovery sheet of the first node as --keys",
@@ -162,15 +167,15 @@ impl SetupArguments {
             ),
         }
         let is_detected = files.writes.has(DEFAULT_CONFIG);
-        check(config).await.map_err(|error| match is_detected {
-            true => anyhow!("{error}. To give etcd a password or other certificates, see docs/guide/plain-etcd.md"),
+        check(config, outcome).await.map_err(|error| match is_detected {
+            true => failure::reword(&error, |text| format!("{text}. {OTHER_LOGIN}")),
             false => error,
         })?;
         let place = VaultPlace::configured(&config.vault, &connect())?;
         let vault = match is_new {
             true => {
                 let name = creation::cluster_name(self.name.as_deref(), config)?;
-                creation::create(&place, self.packs.options(&place, name)).await?
+                creation::create(&place, self.packs.options(&place, name), outcome).await?
             }
             false => Vault::open(place.store(false)?, place.options()).await?,
         };
@@ -195,15 +200,13 @@ fn set_window(config: &mut Config, vault: &Vault, files: &mut Planned) -> anyhow
     Ok(())
 }
 
-async fn check(config: &Config) -> anyhow::Result<()> {
+async fn check(config: &Config, outcome: &Outcome) -> anyhow::Result<()> {
     let mut findings = on_this_machine(config);
     findings.extend(over_the_network(config, &connect(), &random_token()?).await);
-    findings.retain(|it| it.verdict != Verdict::Pass && !it.lacks_vault());
-    for it in &findings {
-        let word = if it.verdict == Verdict::Fail { "FAIL" } else { "Warning" };
-        errln!("{word}: {}: {}; {}", it.check, it.detail, it.advice);
-    }
-    ensure!(findings.iter().all(|it| it.verdict != Verdict::Fail), "a check has failed");
+    outcome.extend(findings.iter().filter(|it| !it.lacks_vault()).filter_map(Finding::caveat));
+    consent::show(outcome);
+    let has_passed = findings.iter().all(|it| it.verdict != Verdict::Fail);
+    ensure!(has_passed, Failure::Configuration.because("a check has failed"));
     Ok(())
 }
 
@@ -215,7 +218,7 @@ fn systemctl(words: &[&str]) -> bool {
 }
 
 /// Plans the unit, which systemd must be there to start.
-fn plan_agent(config: &Config, files: &mut Planned) -> anyhow::Result<Agent> {
+fn plan_agent(config: &Config, files: &mut Planned, outcome: &Outcome) -> anyhow::Result<Agent> {
     let agent = Agent::plan(files, &machine::host(), DEFAULT_CONFIG)?;
     ensure!(
         !agent.has_unit
@@ -225,8 +228,9 @@ fn plan_agent(config: &Config, files: &mut Planned) -> anyhow::Result<Agent> {
          and `holdfast backup --init`, and let your service manager run `holdfast agent`"
     );
     if let Address::Local(path) = config.vault.address()? {
-        errln!(
-            "Warning: a vault in a directory is lost with this machine, unless that is mounted from elsewhere."
+        outcome.add(
+            Kind::SettingAdvice,
+            "a vault in a directory is lost with this machine, unless that is mounted from elsewhere",
         );
         let path = quoted(&format!("-{}", path.display())).replace('%', "%%");
         let file = format!("{DROP_INS}/vault-{}.conf", hex(&sha256(path.as_bytes())[..4]));
@@ -236,15 +240,33 @@ fn plan_agent(config: &Config, files: &mut Planned) -> anyhow::Result<Agent> {
 }
 
 /// A running agent reads the proxy's variables only when it starts.
-fn apply_proxy(agent: &Agent) {
+fn apply_proxy(agent: &Agent, outcome: &Outcome) {
+    let kind = Kind::AgentEnvironment;
     if !agent.has_unit {
-        errln!("Warning: the agent's pod gets a proxy only from `env` in its manifest.");
+        outcome.add(kind, "the agent's pod gets a proxy only from `env` in its manifest");
     } else if systemctl(&["is-active", UNIT]) && !systemctl(&["restart", UNIT]) {
-        errln!("Warning: cannot restart the agent with the proxy; see `journalctl -u {UNIT}`.");
+        let text = format!("cannot restart the agent with the proxy; see `journalctl -u {UNIT}`");
+        outcome.add(kind, text);
     }
 }
 
-async fn prove(config: &Config, vault: &mut Vault) -> anyhow::Result<()> {
+/// Adds what the backups of this configuration would leave out.
+async fn note_omissions(config: &Config, outcome: &Outcome) {
+    if config.control_plane.is_none() {
+        let text = format!(
+            "only etcd's data is backed up, so a new machine needs your own copies of the \
+             certificates and settings. `controlPlane: {{}}` in {DEFAULT_CONFIG} stores them"
+        );
+        outcome.add(Kind::SettingAdvice, text);
+    }
+    if let Some(Finding { verdict, detail, advice, .. }) = unsupported(config).await {
+        let kind =
+            if verdict == Verdict::Fail { Kind::EtcdUnsupported } else { Kind::SettingAdvice };
+        outcome.add(kind, format!("{detail}; {advice}"));
+    }
+}
+
+async fn prove(config: &Config, vault: &mut Vault, outcome: &Outcome) -> anyhow::Result<()> {
     vault.refresh().await?;
     let selected = point::select(vault.chain(), None).await?;
     let server = config.drill.as_ref().and_then(|it| it.server_binary.as_deref());
@@ -254,13 +276,13 @@ async fn prove(config: &Config, vault: &mut Vault) -> anyhow::Result<()> {
     let kubernetes = super::drill::configured(Some(config));
     let report =
         drill(vault, &DrillRequest { selected, record: true, kubernetes, ..request }).await?;
-    let report = crate::cli::legacy::outcome().take(report);
+    let report = outcome.take(report);
     outln!("{report}");
-    ensure!(report.passed(), "the snapshot does not restore");
+    ensure!(report.passed(), Failure::Damaged.because("the snapshot does not restore"));
     Ok(())
 }
 
-pub(crate) fn run(arguments: &SetupArguments, outcome: &Outcome) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(arguments: &SetupArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let is_printed = arguments.sheet.as_deref() == Some("-".as_ref());
     anyhow::ensure!(
         !is_printed,
@@ -270,52 +292,62 @@ pub(crate) fn run(arguments: &SetupArguments, outcome: &Outcome) -> anyhow::Resu
     let mut files = Planned::on(Disk::own());
     let mut config = arguments.config(&mut files)?;
     config.vault.credentials = arguments.credentials.or(config.vault.credentials)?;
-    let agent = plan_agent(&config, &mut files)?;
-    if config.control_plane.is_none() {
-        errln!(
-            "Warning: only etcd's data is backed up, so a new machine needs your own copies of \
-             the certificates and settings. `controlPlane: {{}}` in {DEFAULT_CONFIG} stores them."
-        );
-    }
-    let (mut vault, is_new) = runtime.block_on(arguments.open(&mut config.clone(), &mut files))?;
+    let agent = plan_agent(&config, &mut files, outcome)?;
+    let proxy = variables::plan(&config, &mut files, outcome)?;
+    runtime.block_on(note_omissions(&config, outcome));
+    let permit = consent::permit(outcome, Consent::Implied)?;
+    let (mut vault, is_new) =
+        runtime.block_on(arguments.open(&mut config.clone(), &mut files, (outcome, &permit)))?;
     set_window(&mut config, &vault, &mut files)?;
-    let has_new_proxy = variables::provide(&config, &mut files)?;
-    write(&mut files)?;
+    let has_new_proxy = proxy.add()?;
+    write(&mut files, &permit)?;
     if let Some(path) = &agent.binary {
         agent.install_binary(&destination(&files.disk, path)?)?;
         outln!("Wrote {path}");
     }
     if has_new_proxy {
-        apply_proxy(&agent);
+        apply_proxy(&agent, outcome);
     }
     let default = (is_new || arguments.keys.is_none()).then(|| "holdfast-recovery.yaml".into());
     let sheet = arguments.sheet.clone().or(default).map(|path| absolute(&path));
-    let sheet = sheet.map(|path| sheet::write(&path, &config, &vault, now_ms())).transpose()?;
+    let advice =
+        sheet.as_ref().map(|path| sheet::write(path, &config, &vault, outcome)).transpose()?;
 
-    let started = start(&config, &mut vault, &agent, &runtime);
+    let started = start(&config, &mut vault, (&agent, &runtime), outcome);
     // The sheet holds the key, whether or not the agent runs.
-    sheet.iter().for_each(|text| outln!("\n{text}"));
-    started
+    advice.iter().flatten().for_each(|text| outln!("\n{text}"));
+    let fields = json!({
+        "vault": vault.store().address(),
+        "created": is_new,
+        "fingerprint": vault.fingerprint(),
+        "sheet": sheet,
+        "backup": started.as_ref().ok(),
+    });
+    Ok(Document::object(fields).failed_with(started.err()))
 }
 
-/// Takes a backup, tests it, and starts the agent.
+/// Takes a backup, tests it, and starts the agent. Returns that backup as JSON.
 fn start(
     config: &Config,
     vault: &mut Vault,
-    agent: &Agent,
-    runtime: &Runtime,
-) -> anyhow::Result<ExitCode> {
+    (agent, runtime): (&Agent, &Runtime),
+    outcome: &Outcome,
+) -> anyhow::Result<Value> {
     // An agent from an earlier attempt may run with a configuration that has been corrected since.
     let reload = Request::Reload { file: config.path.clone() };
     if let Ok(Answer::Refused(reason)) = runtime.block_on(ask(&config.state_directory, &reload)) {
-        errln!("Warning: the running agent keeps its earlier configuration: {reason}");
+        let text = format!(
+            "the running agent keeps its earlier configuration: {reason}. Restart the agent, and \
+             run this again"
+        );
+        outcome.add(Kind::AgentNotReloaded, text);
     }
-    super::agent::once(config.clone(), false)?;
+    let backup = super::agent::once(config.clone(), false, outcome)?;
     runtime.block_on(async {
-        prove(config, vault).await?;
+        prove(config, vault, outcome).await?;
         agent.start().await?;
         agent.back_up(false).await.context("the agent is enabled, but takes no backups")
     })?;
     outln!("The agent runs, and has taken a snapshot of its own.");
-    Ok(ExitCode::SUCCESS)
+    Ok(backup)
 }

@@ -3,9 +3,10 @@
 use super::access::{CredentialsArgument, DEFAULT_CONFIG};
 use super::contract::Output;
 use super::{runtime, table::Table};
-use crate::cli::legacy::ExitCode;
+use crate::cli::document::Document;
 use clap::{Args, Subcommand};
 use holdfast_agent::config::credentials::Credentials;
+use holdfast_agent::daemon::preflight::caveat_of;
 use holdfast_policies::outcome::Outcome;
 use holdfast_vault::store::doctor::{self, DoctorReport, Purpose, Verdict};
 use holdfast_vault::{Store, StoreOptions};
@@ -34,7 +35,7 @@ pub(crate) struct DoctorArguments {
     output: Output,
 }
 
-pub(crate) fn run(command: StoreCommand, outcome: &Outcome) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(command: StoreCommand, outcome: &Outcome) -> anyhow::Result<Document> {
     let StoreCommand::Doctor(arguments) = command;
     let options = StoreOptions { create: true, ..StoreOptions::default() };
     let address = super::access::given(&arguments.url)?;
@@ -45,11 +46,14 @@ pub(crate) fn run(command: StoreCommand, outcome: &Outcome) -> anyhow::Result<Ex
     let now = super::now_ms();
     let purpose = if arguments.replica { Purpose::Replica } else { Purpose::Vault };
     let report = runtime()?.block_on(doctor::examine_for(purpose, &store, &token, now));
-    match arguments.output {
-        Output::Json => crate::cli::legacy::set(serde_json::to_value(&report)?),
-        Output::Table => print(&report, purpose),
+    if arguments.output == Output::Table {
+        print(&report, purpose);
     }
-    Ok(if report.is_fit() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let checks = report.outcomes.iter();
+    outcome.extend_shown(
+        checks.filter_map(|it| caveat_of(it.verdict, [it.check, &it.detail, it.advice])),
+    );
+    Ok(Document::object(serde_json::to_value(&report)?))
 }
 
 fn print(report: &DoctorReport, purpose: Purpose) {

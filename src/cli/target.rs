@@ -23,6 +23,9 @@ pub(super) struct TargetArguments {
     /// The cluster in the vault, if the vault holds several
     #[arg(long, requires = "to")]
     cluster: Option<String>,
+    /// Accept that no backup contains the keys of etcd's v2 API
+    #[arg(long, requires = "to")]
+    ignore_v2_keys: bool,
     #[command(flatten)]
     etcd: EtcdctlArguments,
 }
@@ -46,7 +49,8 @@ impl TargetArguments {
         vault.set("url", Some(address.to_string()));
         vault.set("clusterId", self.cluster.as_deref());
         vault.set_path("encryptionConfig", Some(&keys))?;
-        let (etcd, login) = self.etcd.section()?;
+        let (mut etcd, login) = self.etcd.section()?;
+        etcd.set("ignoreV2Keys", self.ignore_v2_keys.then_some(true));
         Ok((Draft { etcd, vault, ..Draft::default() }, login))
     }
 }

@@ -10,13 +10,16 @@ mod prune;
 mod stats;
 
 use super::access::{KeyArguments, VaultArguments, VaultPlace};
+use super::consent::{self, Consent};
+use super::contract::Output;
 use super::creation::{PacksArgument, create};
 use super::runtime;
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use holdfast_policies::outcome::Outcome;
+use holdfast_policies::outcome::{Answer, Caveat, Failure, Kind, Outcome};
+use serde_json::{Value, json};
 
-use crate::cli::legacy::ExitCode;
+use crate::cli::document::Document;
 use holdfast_policies::moment::{Direction, Moment, MomentError};
 use holdfast_vault::VaultError;
 use holdfast_vault::hidden::LogSearch;
@@ -48,7 +51,7 @@ pub(crate) enum VaultCommand {
     Unpin(UnpinArguments),
     /// Create a recovery key: print its secret half, to be kept on paper, and its recipient for
     /// agent.yaml
-    RecoveryKey,
+    RecoveryKey(keys::RecoveryKeyArguments),
     /// List the keys and how much data each opens
     Keys(keys::KeysArguments),
     /// Switch the vault to the first key in the key file
@@ -59,26 +62,29 @@ pub(crate) enum VaultCommand {
     Copy(copy::CopyArguments),
 }
 
-pub(crate) fn run(command: VaultCommand, outcome: &Outcome) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(command: VaultCommand, outcome: &Outcome) -> anyhow::Result<Document> {
     runtime()?.block_on(async {
         match command {
-            VaultCommand::Init(arguments) => init(&arguments).await,
+            VaultCommand::Init(arguments) => init(&arguments, outcome).await,
             VaultCommand::Check(arguments) => check::check(&arguments, outcome).await,
-            VaultCommand::Prune(arguments) => prune::prune(&arguments).await,
-            VaultCommand::Pack(arguments) => pack::pack(&arguments).await,
-            VaultCommand::Stats(arguments) => stats::stats(&arguments).await,
-            VaultCommand::Pin(arguments) => pin(&arguments).await,
-            VaultCommand::Unpin(arguments) => unpin(&arguments).await,
-            VaultCommand::RecoveryKey => {
-                keys::print_recovery(&keys::new_recovery());
-                Ok(ExitCode::SUCCESS)
-            }
-            VaultCommand::Keys(arguments) => keys::keys(&arguments).await,
-            VaultCommand::Rewrap(arguments) => keys::rewrap(&arguments).await,
-            VaultCommand::Copy(arguments) => copy::copy(&arguments).await,
+            VaultCommand::Prune(arguments) => prune::prune(&arguments, outcome).await,
+            VaultCommand::Pack(arguments) => pack::pack(&arguments, outcome).await,
+            VaultCommand::Stats(arguments) => stats::stats(&arguments, outcome).await,
+            VaultCommand::Pin(arguments) => pin(&arguments, outcome).await,
+            VaultCommand::Unpin(arguments) => unpin(&arguments, outcome).await,
+            VaultCommand::RecoveryKey(arguments) => keys::recovery_key(&arguments),
+            VaultCommand::Keys(arguments) => keys::keys(&arguments, outcome).await,
+            VaultCommand::Rewrap(arguments) => keys::rewrap(&arguments, outcome).await,
+            VaultCommand::Copy(arguments) => copy::copy(&arguments, outcome).await,
             VaultCommand::Export(arguments) => export::export(&arguments, outcome).await,
         }
     })
+}
+
+/// Prints a line of a report about damage that the command has met.
+fn print_damage(text: impl std::fmt::Display, outcome: &Outcome) {
+    outln!("DAMAGED {text}");
+    outcome.extend_shown([Caveat::new(Kind::DamageRemains, format!("damaged {text}"))]);
 }
 
 /// Arguments of `holdfast vault init`.
@@ -111,52 +117,57 @@ pub(crate) struct InitArguments {
     packs: PacksArgument,
     #[command(flatten)]
     keys: KeyArguments,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    output: Output,
 }
 
-async fn rebuild_root(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
+async fn rebuild_root(arguments: &InitArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let place = arguments
         .keys
-        .resolve(
-            arguments.url.as_deref().or(arguments.to.as_deref()),
-            crate::cli::legacy::outcome(),
-        )?
+        .resolve(arguments.url.as_deref().or(arguments.to.as_deref()), outcome)?
         .place;
+    consent::permit(outcome, Consent::Implied)?;
     let vault = Vault::rebuild_root(place.store(false)?, place.options()).await?;
     outln!("Wrote the root object at {} again.", vault.store().address());
-    VaultPlace::hidden(&vault, LogSearch::Missing).await.legacy();
+    outcome.take(
+        VaultPlace::hidden(&vault, LogSearch::Missing).await.answered_by(&[Answer::Inventory]),
+    );
     outln!("  fingerprint  {}: compare it with your copy", vault.fingerprint());
     outln!("  An older copy may have that of the id alone: {}", vault.id_fingerprint());
-    Ok(ExitCode::SUCCESS)
+    Ok(Document::object(identity(&vault, false)))
 }
 
-async fn init(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
+async fn init(arguments: &InitArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     if arguments.rebuild_root {
-        return rebuild_root(arguments).await;
+        return rebuild_root(arguments, outcome).await;
     }
-    let mut resolved = arguments.keys.resolve(
-        arguments.url.as_deref().or(arguments.to.as_deref()),
-        crate::cli::legacy::outcome(),
-    )?;
+    let mut resolved =
+        arguments.keys.resolve(arguments.url.as_deref().or(arguments.to.as_deref()), outcome)?;
     if !arguments.if_missing {
-        return create_cluster(arguments, &resolved, arguments.name.clone()).await;
+        return create_cluster(arguments, &resolved, arguments.name.clone(), outcome).await;
     }
     // The next run must select the cluster that this one creates.
     if let (Some(name), Some(selected)) = (&arguments.name, &resolved.place.cluster) {
         anyhow::ensure!(
             name == selected,
-            "--name is {name}, but --cluster or vault.clusterId selects {selected}"
+            Failure::Configuration.because(format!(
+                "--name is {name}, but --cluster or vault.clusterId selects {selected}"
+            ))
         );
     }
     resolved.place.cluster = arguments.name.clone().or(resolved.place.cluster);
-    let vault = match resolved.open(crate::cli::legacy::outcome()).await {
+    let vault = match resolved.open(outcome).await {
         Ok(vault) => vault,
         // No cluster is ever created with a given id.
         Err(error) if resolved.place.options().cluster.is_some() => return Err(error),
         Err(_) => {
-            match create_cluster(arguments, &resolved, resolved.place.cluster.clone()).await {
+            match create_cluster(arguments, &resolved, resolved.place.cluster.clone(), outcome)
+                .await
+            {
                 Err(error) if matches!(error.downcast_ref(), Some(VaultError::Exists { .. })) => {
                     resolved
-                        .open(crate::cli::legacy::outcome())
+                        .open(outcome)
                         .await
                         .context("a vault exists already, but does not open")?
                 }
@@ -166,7 +177,18 @@ async fn init(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     };
     outln!("A vault exists already at {}, and the keys open it", vault.store().address());
     print_identity(&vault);
-    Ok(ExitCode::SUCCESS)
+    Ok(Document::object(identity(&vault, false)))
+}
+
+fn identity(vault: &Vault, is_created: bool) -> Value {
+    json!({
+        "vault": vault.store().address(),
+        "created": is_created,
+        "cluster": vault.access().cluster().to_string(),
+        "name": vault.cluster_name(),
+        "fingerprint": vault.fingerprint(),
+        "encrypted": !vault.is_unsealed(),
+    })
 }
 
 fn print_identity(vault: &Vault) {
@@ -182,7 +204,8 @@ async fn create_cluster(
     arguments: &InitArguments,
     resolved: &VaultPlace,
     name: Option<String>,
-) -> anyhow::Result<ExitCode> {
+    outcome: &Outcome,
+) -> anyhow::Result<Document> {
     let mut place = resolved.place.clone();
     let recovery = arguments.recovery.then(keys::new_recovery);
     let recipient = recovery.as_ref().map(RecoveryKey::recipient);
@@ -198,7 +221,7 @@ async fn create_cluster(
         outln!("Added a cluster to the vault at {}", vault.store().address());
         vault
     } else {
-        let vault = create(&place, options).await?;
+        let vault = create(&place, options, outcome).await?;
         outln!("Created a vault at {}", vault.store().address());
         vault
     };
@@ -207,14 +230,17 @@ async fn create_cluster(
         "Keep the fingerprint and a copy of the keys away from this machine and from the store. Without \
          the keys no restore is possible; `holdfast restore --fingerprint` checks that the vault is yours."
     );
+    let mut fields = identity(&vault, true);
     if let Some(recovery) = &recovery {
-        println!();
-        keys::print_recovery(recovery);
+        keys::give_recovery(recovery, arguments.output, &mut fields).context(
+            "the vault is created, but its recovery key is lost. Make another one with `holdfast \
+             vault recovery-key`",
+        )?;
         if let Some(old) = configured {
             let old = old.key_id();
-            outln!(
-                "\nWARNING: the configuration still names the recovery key {old}. Replace that line."
-            );
+            let text =
+                format!("the configuration still names the recovery key {old}. Replace that line");
+            outcome.add(Kind::RecoveryKeyDiffers, text);
         }
     }
     if vault.is_unsealed() {
@@ -222,7 +248,7 @@ async fn create_cluster(
             "This vault is NOT ENCRYPTED: anyone who can read the store can read the cluster's secrets."
         );
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(Document::object(fields))
 }
 
 /// Arguments of `holdfast vault pin`.
@@ -245,17 +271,16 @@ fn parse_future_time(text: &str) -> Result<Moment, MomentError> {
     Moment::read(text, Timestamp::now(), &TimeZone::system(), Direction::Ahead)
 }
 
-async fn pin(arguments: &PinArguments) -> anyhow::Result<ExitCode> {
-    let mut vault = arguments
-        .vault
-        .resolve(crate::cli::legacy::outcome())?
-        .open_to_write(crate::cli::legacy::outcome())
-        .await?;
+async fn pin(arguments: &PinArguments, outcome: &Outcome) -> anyhow::Result<Document> {
+    let mut vault = arguments.vault.resolve(outcome)?.open_to_write(outcome).await?;
     let until = arguments.until.as_ref().map_or(0, |until| until.timestamp().as_millisecond());
     let number = vault.pin(arguments.snapshot, &arguments.reason, until).await?;
     let end = arguments.until.as_ref().map(|until| format!(" until {until}")).unwrap_or_default();
     outln!("Pinned snapshot {}{end} (commit {number})", arguments.snapshot);
-    Ok(ExitCode::SUCCESS)
+    let until_ms = arguments.until.is_some().then_some(until);
+    Ok(Document::object(
+        json!({"snapshot": arguments.snapshot, "commit": number, "until_ms": until_ms}),
+    ))
 }
 
 /// Arguments of `holdfast vault unpin`.
@@ -267,13 +292,9 @@ pub(crate) struct UnpinArguments {
     vault: VaultArguments,
 }
 
-async fn unpin(arguments: &UnpinArguments) -> anyhow::Result<ExitCode> {
-    let mut vault = arguments
-        .vault
-        .resolve(crate::cli::legacy::outcome())?
-        .open_to_write(crate::cli::legacy::outcome())
-        .await?;
+async fn unpin(arguments: &UnpinArguments, outcome: &Outcome) -> anyhow::Result<Document> {
+    let mut vault = arguments.vault.resolve(outcome)?.open_to_write(outcome).await?;
     let number = vault.unpin(arguments.snapshot).await?;
     outln!("Unpinned snapshot {} (commit {number})", arguments.snapshot);
-    Ok(ExitCode::SUCCESS)
+    Ok(Document::object(json!({"snapshot": arguments.snapshot, "commit": number})))
 }

@@ -197,6 +197,19 @@ impl Site {
         self.succeed(&["agent", "--once", "--config", &text(&self.path("agent.yaml"))]).await
     }
 
+    /// Runs one backup round whose snapshot falls short by a caveat with these words.
+    ///
+    /// # Panics
+    /// The command ends otherwise.
+    pub async fn back_up_short(&self, words: &str) -> CommandOutput {
+        let output =
+            self.run(&["agent", "--once", "--config", &text(&self.path("agent.yaml"))]).await;
+        let is_named = |line: &str| line.starts_with("WARNING: ") && line.contains(words);
+        let is_short = output.code == 3 && output.err.lines().any(is_named);
+        assert!(is_short, "exit code {}:\n{}{}", output.code, output.out, tail(&output.err));
+        output
+    }
+
     /// The vault's snapshots, oldest first.
     ///
     /// # Panics

@@ -120,7 +120,8 @@ async fn a_restore_has_the_version_of_the_majority_although_the_vault_got_the_ot
     // Without the third member, nothing outvotes it.
     cluster.elect((at + 1) % 3).await;
     cluster.members[(at + 2) % 3].stop().await;
-    assert!(site.back_up().await.out.contains(&format!("taken from {}", order[0])));
+    let undecided = site.back_up_short("members differ").await;
+    assert!(undecided.out.contains(&format!("taken from {}", order[0])));
     cluster.members[(at + 2) % 3].boot().await;
     cluster.members[at].stop().await;
     let output = site.back_up().await.out;
@@ -172,7 +173,7 @@ async fn member_with_two_urls_has_one_vote() {
     cluster.members[at].boot().await;
     cluster.elect((at + 1) % 3).await;
     cluster.members[(at + 2) % 3].stop().await;
-    let output = site.back_up().await.out;
+    let output = site.back_up_short("members differ").await.out;
     assert!(output.contains(&format!("taken from {own}")), "{output}");
     assert!(output.contains("no majority among 3 members"), "{output}");
     assert!(output.contains("differ, and there is no majority"), "{output}");

@@ -17,13 +17,13 @@ const TO: &str = "--to vault --keys keys.yaml";
 const FROM: &str = "--from vault --keys keys.yaml";
 
 /// A user in the directory of a site.
-struct User {
+pub(crate) struct User {
     site: Site,
     variables: Vec<(&'static str, String)>,
 }
 
 impl User {
-    fn of(etcd: &Etcd) -> User {
+    pub(crate) fn of(etcd: &Etcd) -> User {
         User { site: Site::on_disk(), variables: vec![("ETCDCTL_ENDPOINTS", etcd.endpoint())] }
     }
 
@@ -35,7 +35,7 @@ impl User {
     }
 
     #[track_caller]
-    fn expect(&self, line: &str, code: i32, words: &str) -> String {
+    pub(crate) fn expect(&self, line: &str, code: i32, words: &str) -> String {
         let output = self.command(line).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.code() == Some(code) && text.contains(words), "{line}\n{text}");
@@ -69,8 +69,44 @@ async fn only_init_creates_a_vault_or_a_key_and_it_overwrites_nothing() {
 
     fs::remove_dir_all(path("new")).unwrap();
     user.expect(line, 1, "is no longer at");
-    user.expect(&format!("{line} --init"), 0, "Warning: the vault that earlier backups used");
+    user.expect(&format!("{line} --init"), 0, "Note: the vault that earlier backups used");
     assert_eq!(fs::read(path("new.yaml")).unwrap(), key);
+}
+
+#[tokio::test]
+async fn scripts_get_json_or_silence_but_always_a_new_recovery_key() {
+    let etcd = Etcd::start(any_etcd()).await;
+    let user = User::of(&etcd);
+    let json = |line: &str, code| {
+        let output = user.command(&format!("{line} -o json")).output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
+        serde_json::from_slice::<serde_json::Value>(&output.stdout).unwrap()
+    };
+    let init = "vault init --keys keys.yaml --recovery --quiet";
+    user.expect(&format!("{init} --to printed"), 0, "recoveryRecipient: ");
+    let created = json(&format!("{init} --to vault"), 0);
+    fs::write(user.site.path("paper"), created["recovery_key"].as_str().unwrap()).unwrap();
+    user.expect("vault stats --from vault --recovery-key-file paper", 0, "total");
+
+    assert_eq!(user.expect(&format!("backup {TO} --quiet"), 0, ""), "");
+    let unreachable = format!("backup {TO} --endpoints unix:///missing --dial-timeout 1s");
+    assert_eq!(json(&unreachable, 1)["kind"], "etcd_unreachable");
+    assert_eq!(json("backup --to missing --keys keys.yaml", 1)["kind"], "no_vault");
+    let lines = ["pin 2 --reason why", "unpin 2", "keys", "rewrap", "pack", "copy --to copy"];
+    for line in lines {
+        assert_eq!(json(&format!("vault {line} {FROM}"), 0)["ok"], true, "{line}");
+    }
+    user.expect(&format!("config init --config - {TO} --quiet"), 0, "revisionLog");
+
+    let on_full_disk = |line: String| {
+        let full = || fs::File::options().write(true).open("/dev/full").unwrap();
+        user.command(&line).stdout(full()).stderr(full()).status().unwrap().code()
+    };
+    assert_eq!(on_full_disk(format!("backup {TO}")), Some(0));
+    assert_eq!(on_full_disk(format!("vault prune {FROM} --keep-last 1")), Some(0));
+    let plan = json(&format!("vault prune {FROM} --dry-run"), 0);
+    assert_eq!(plan["snapshots"].as_array().unwrap().len(), 1, "{plan}");
+    assert_eq!(on_full_disk(format!("{init} --to unprinted")), Some(1));
 }
 
 #[tokio::test]
@@ -213,7 +249,7 @@ async fn a_backup_of_a_member_without_a_quorum_is_not_called_current() {
     let user = User::of(&cluster.members[0]);
     write(&cluster.client(), [put("a", "", 0)]).await;
     cluster.members[1].kill().await;
-    user.expect(&format!("backup {TO} --init"), 0, "had no quorum");
+    user.expect(&format!("backup {TO} --init"), 3, "had no quorum");
     user.expect(&format!("status {FROM}"), 1, "had no quorum");
     cluster.members[1].boot().await;
     cluster.members[0].wait_ready().await;

@@ -9,9 +9,10 @@ use holdfast_tests::site::{Login, Site};
 use std::process::Command;
 use std::sync::Arc;
 
-/// Runs a round, and checks whether it and `status` say `words`.
-async fn assert_reported(site: &Site, words: &str, expected: bool) {
-    let round = site.back_up().await;
+/// Runs a round, and checks whether it and `status` say `words`. If so, the round falls short
+/// with the warning `short`.
+async fn assert_reported(site: &Site, (words, short): (&str, &str), expected: bool) {
+    let round = if expected { site.back_up_short(short).await } else { site.back_up().await };
     let said = messages(&round) + &round.out;
     assert_eq!(said.contains(words), expected, "{said}");
     let status = json(site, "status").await;
@@ -20,9 +21,10 @@ async fn assert_reported(site: &Site, words: &str, expected: bool) {
 }
 
 async fn assert_v2_reported(site: &Site, expected: bool) {
-    assert_reported(site, "etcd.ignoreV2Keys", expected).await;
+    assert_reported(site, ("etcd.ignoreV2Keys", "v2 API"), expected).await;
     let config = site.path("agent.yaml").display().to_string();
-    let check = site.succeed(&["config", "check", "--connect", "-o", "json", &config]).await;
+    let check = site.run(&["config", "check", "--connect", "-o", "json", &config]).await;
+    assert_eq!(check.code, i32::from(expected), "{}", check.out);
     assert!(!check.out.contains("not known"), "{}", check.out);
     assert_eq!(check.out.contains("v2 API"), expected, "{}", check.out);
 }
@@ -56,6 +58,11 @@ async fn v2_keys_are_reported_until_they_are_deleted_or_ignored() {
         assert_v2_reported(&site, true).await;
         if pki.is_some() {
             reconfigure(&site, "etcd:\n", "etcd:\n  serverName: localhost\n");
+        } else {
+            let (user, line) =
+                (crate::first_backup::User::of(&etcd), "backup --to new --keys new.yaml");
+            user.expect(&format!("{line} --init"), 3, "--ignore-v2-keys");
+            user.expect(&format!("{line} --ignore-v2-keys"), 0, "snapshot 3");
         }
         // Its directories stay.
         v2("rm /service/pg/config");
@@ -95,10 +102,10 @@ async fn revisions_that_a_database_has_lost_are_an_alarm_and_fail_a_drill() {
 
     etcd.boot().await;
     reconfigure(&site, "etcd:\n", "etcd:\n  wholeReading: 0s\n");
-    assert_reported(&site, LOST, true).await;
+    assert_reported(&site, (LOST, "has lost records"), true).await;
     // A round that is due to read only changes does not end the alarm.
     reconfigure(&site, "  wholeReading: 0s\n", "");
-    assert_reported(&site, LOST, true).await;
+    assert_reported(&site, (LOST, "has lost records"), true).await;
     assert_eq!(json(&site, "drill --no-record").await["failure"]["level"], "L3");
     let export = format!("vault export --to {}", site.path("export.db").display());
     let plan = format!("restore --dry-run {MEMBER} --data-dir {}", site.path("plan").display());
@@ -113,7 +120,7 @@ async fn revisions_that_a_database_has_lost_are_an_alarm_and_fail_a_drill() {
     assert!(restore.succeeded && restore.out.contains(LOST), "{}", restore.out);
 
     etcd.ctl(&["compact", "--physical", "5"]);
-    assert_reported(&site, LOST, false).await;
+    assert_reported(&site, (LOST, "has lost records"), false).await;
     assert!(on_vault(&site, "drill").await.succeeded);
     let export = format!("vault export --to {}", site.path("later.db").display());
     let said = messages(&on_vault(&site, &export).await);

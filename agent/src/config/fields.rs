@@ -148,7 +148,7 @@ const ETCD: &[Field] = &[
         .about("Time limit for HashKV, which reads the member's whole database."),
     value("ignoreV2Keys", switch, "false")
         .by_default()
-        .about("Do not warn of keys of the v2 API, which no backup contains."),
+        .about("Accept keys of the v2 API, which no backup contains."),
 ];
 
 const VAULT: &[Field] = &[

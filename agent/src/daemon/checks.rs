@@ -105,7 +105,7 @@ impl Check {
             }
             Ok(Answer::Refused(reason)) if reason != ENDING => reason,
             Ok(Answer::Refused(reason) | Answer::Failed(reason)) => return Err(failed(&reason)),
-            Ok(Answer::Round(_) | Answer::Noted | Answer::Member(_)) => {
+            Ok(Answer::Round(_) | Answer::FailedAs(..) | Answer::Noted | Answer::Member(_)) => {
                 return Err(failed("it gave another answer"));
             }
             Err(AskError::Lost(error)) => return Err(failed(&format!("{error}; see its log"))),
@@ -133,7 +133,9 @@ impl Check {
         }
         let mut findings = preflight::on_this_machine(config);
         if let Check::Connections { token } = self {
-            findings.extend(preflight::over_the_network(config, connect, token).await);
+            let reached = preflight::over_the_network(config, connect, token);
+            let (reached, unsupported) = tokio::join!(reached, preflight::unsupported(config));
+            findings.extend(reached.into_iter().chain(unsupported));
         }
         if let Runner::Agent { unit } = &runner {
             for finding in findings.iter_mut().filter(|finding| finding.verdict != Verdict::Pass) {

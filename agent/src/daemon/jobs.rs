@@ -33,6 +33,7 @@ use crate::snapshot::{RoundError, RoundReport};
 use crate::vaults::damage::{self, DamagedObject};
 use crate::vaults::{KeyFileDigest, OpenError};
 
+use holdfast_policies::outcome::Failure;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::clock::{Clock, SystemClock};
 
@@ -57,6 +58,8 @@ pub struct Worker {
     once: bool,
     /// Somebody waits for the next round, so the snapshot of another agent will not do.
     pub(crate) request: Option<RoundRequest>,
+    /// The kind of the last round that has failed.
+    pub(crate) round_failure: Failure,
 }
 
 /// A round that an operator has asked for.
@@ -96,6 +99,7 @@ impl Worker {
             keyless,
             once: false,
             request: None,
+            round_failure: Failure::Other,
             key_file: KeyFileDigest::default(),
         }
     }

@@ -27,6 +27,7 @@ use crate::report::outage::{self, Part};
 use crate::report::shared::{Shared, StateGuard};
 use crate::report::status::{self, Plan, StatusWriter};
 use futures::future::OptionFuture;
+use holdfast_policies::outcome::Failure;
 use holdfast_policies::schedule::Schedule;
 use jiff::{SignedDuration, Timestamp};
 use prometheus_client::registry::Registry;
@@ -64,9 +65,9 @@ pub struct Daemon {
     worker: Option<Worker>,
     until: Option<Timestamp>,
     /// Requests that the next round answers.
-    queued: Vec<(RoundRequest, oneshot::Sender<Answer>)>,
+    queued: Vec<Client>,
     /// Requests that the running round answers.
-    in_round: Vec<(RoundRequest, oneshot::Sender<Answer>)>,
+    in_round: Vec<Client>,
     /// The log object that the status names, and since when.
     log_end: Option<((Place, i64), Instant)>,
     reload: Option<Arc<dyn Reload>>,
@@ -83,6 +84,13 @@ pub struct Signals {
     pub terminate: mpsc::Receiver<()>,
     /// SIGHUP.
     pub hangup: mpsc::Receiver<()>,
+}
+
+/// A client that waits for a round.
+struct Client {
+    request: RoundRequest,
+    reads_kind: bool,
+    answer: oneshot::Sender<Answer>,
 }
 
 /// A job on a thread of its own.
@@ -244,7 +252,7 @@ impl Daemon {
                     let mut worker = worker.unwrap_or_else(|| {
                         Worker::new(self.context.clone(), self.drill.clone(), self.link.clone())
                     });
-                    worker.request = self.in_round.iter().map(|(request, _)| *request).max();
+                    worker.request = self.in_round.iter().map(|client| client.request).max();
                     self.running = Some(start(*job, worker));
                 }
                 Action::Abandon(job) => {
@@ -319,7 +327,8 @@ impl Daemon {
     }
 
     fn handle_request(&mut self, request: PendingRequest<Message>) -> Event {
-        let PendingRequest { request: Message { request, is_for_reclaim }, answer } = request;
+        let PendingRequest { request: Message { request, is_for_reclaim, reads_kind }, answer } =
+            request;
         let ours = &self.context.config.vault.url;
         let (reply, event) = match request {
             Request::Round { vault, take_over } if vault == *ours => {
@@ -328,7 +337,7 @@ impl Daemon {
                     (false, true) => RoundRequest::Reclaim,
                     (false, false) => RoundRequest::Plain,
                 };
-                self.queued.push((request, answer));
+                self.queued.push(Client { request, reads_kind, answer });
                 return Event::RoundRequested;
             }
             Request::Round { vault, .. } => {
@@ -371,8 +380,11 @@ impl Daemon {
 
     /// Answers every request that waited for the round that has ended.
     fn answer(&mut self, answer: &Answer) {
-        for (_, client) in self.in_round.drain(..) {
-            let _ = client.send(answer.clone());
+        for client in self.in_round.drain(..) {
+            let _ = client.answer.send(match answer.clone() {
+                Answer::FailedAs(_, reason) if !client.reads_kind => Answer::Failed(reason),
+                answer => answer,
+            });
         }
     }
 
@@ -394,9 +406,10 @@ impl Daemon {
                 {
                     self.cycle.pack_next();
                 }
+                let answer = self.answer_of(&done, worker.round_failure);
                 self.worker = Some(worker);
                 assert_eq!(done.job, job, "the job that ran is the one that ended");
-                (done.ending, self.answer_of(&done))
+                (done.ending, answer)
             }
             Some(Ended::Abandoned(worker)) => {
                 self.worker = worker.map(|worker| *worker);
@@ -418,7 +431,7 @@ impl Daemon {
         Event::Finished(job, ending)
     }
 
-    fn answer_of(&self, done: &JobResult) -> Answer {
+    fn answer_of(&self, done: &JobResult, kind: Failure) -> Answer {
         match &done.report {
             Some(report) => {
                 let mut summary = RoundSummary::from(report);
@@ -431,7 +444,7 @@ impl Daemon {
                 }
                 Answer::Round(Box::new(summary))
             }
-            None => Answer::Failed(done.error.clone().unwrap_or_default()),
+            None => Answer::FailedAs(kind, done.error.clone().unwrap_or_default()),
         }
     }
 

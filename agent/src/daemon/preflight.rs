@@ -13,6 +13,7 @@ use crate::vaults::{self, ConnectKms, VaultPlace};
 use futures::future::join_all;
 use holdfast_api::client::Member;
 use holdfast_kube::encryption::{Key, keys_in};
+use holdfast_policies::outcome::{Caveat, Kind};
 use holdfast_restore::control_plane::collect::{Wanted, collect};
 use holdfast_restore::control_plane::files::{FileSet, Files};
 use holdfast_restore::control_plane::layout::Layout;
@@ -51,6 +52,11 @@ impl Finding {
         self.advice == CREATE
     }
 
+    /// The same for the outcome of a command, unless it is a pass.
+    pub fn caveat(&self) -> Option<Caveat> {
+        caveat_of(self.verdict, [&self.check, &self.detail, &self.advice])
+    }
+
     /// A check that passed.
     fn pass(check: impl Into<String>, detail: impl Into<String>) -> Finding {
         let (check, detail) = (check.into(), detail.into());
@@ -66,6 +72,16 @@ impl Finding {
     fn warn(check: impl Into<String>, detail: impl ToString, advice: &str) -> Finding {
         Finding { verdict: Verdict::Warn, ..Finding::fail(check, detail, advice) }
     }
+}
+
+/// The caveat for a check with this verdict, unless that is a pass.
+pub fn caveat_of(verdict: Verdict, [check, detail, advice]: [&str; 3]) -> Option<Caveat> {
+    let kind = match verdict {
+        Verdict::Pass => return None,
+        Verdict::Warn => Kind::SettingAdvice,
+        Verdict::Fail => Kind::CheckFailed,
+    };
+    Some(Caveat::new(kind, format!("{check}: {detail}; {advice}")))
 }
 
 /// Checks that need only this machine. Must be called in a runtime, because a client of etcd needs
@@ -276,9 +292,6 @@ fn program(check: &str, path: &Path, advice: &str) -> Finding {
 /// Checks etcd, the key services and the store.
 pub async fn over_the_network(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Finding> {
     let mut findings = members(config).await;
-    if findings.iter().any(|finding| finding.verdict != Verdict::Fail) {
-        findings.extend(v2_keys(config).await);
-    }
     if let Some(Ok(keys)) = config.vault.encryption_config.as_deref().map(read_keys) {
         let services = keys.providers.iter().filter_map(|provider| match provider {
             ProviderConfig::Kms(service) => Some(service),
@@ -329,21 +342,22 @@ pub(super) async fn members(config: &Config) -> Vec<Finding> {
                 disk, or raise spool.sizeLimit";
             return Finding::fail(check, detail, advice);
         }
-        if let Some(warning) = holdfast_core::versions::too_old_warning(&status.version) {
-            return Finding::warn(check, warning, "upgrade etcd");
-        }
         Finding::pass(check, detail)
     };
     client.members().iter().zip(statuses).map(finding).collect()
 }
 
-async fn v2_keys(config: &Config) -> Option<Finding> {
+/// Checks that etcd has no data which backups leave out, and no version which no restore writes.
+pub async fn unsupported(config: &Config) -> Option<Finding> {
     let client = survey::connect(&config.etcd).ok()?;
     let statuses = client.members().iter().map(|member| Box::pin(member.status()));
     let (status, _) = futures::future::select_ok(statuses).await.ok()?;
+    if let Some(detail) = holdfast_core::versions::too_old_warning(&status.version) {
+        return Some(Finding::fail("etcd", detail, "upgrade etcd"));
+    }
     match v2::find(&config.etcd, &client, &status.version).await {
         V2Keys::None => None,
-        V2Keys::Present => Some(Finding::warn("etcd", v2::LEFT_OUT, v2::ADVICE)),
+        V2Keys::Present => Some(Finding::fail("etcd", v2::LEFT_OUT, v2::ADVICE)),
         V2Keys::Unknown(endpoint) => Some(Finding::warn(
             format!("etcd {endpoint}"),
             "it is not known whether it serves keys of the v2 API, which no backup contains",

@@ -19,8 +19,10 @@ use crate::snapshot::RoundReport;
 use crate::stores::{files, locks, replica};
 use crate::vaults::{self, ConnectKms};
 use holdfast_policies::health;
+use holdfast_policies::outcome::Failure;
 use jiff::Timestamp;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -62,7 +64,7 @@ impl Parts {
 
 /// How the agent ended.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Outcome {
+pub enum RunEnd {
     /// It was stopped by a signal.
     Stopped,
     /// The one round is complete; the agent that was already running may have done it.
@@ -85,6 +87,8 @@ pub enum AgentError {
         job: Job,
         /// The reason.
         reason: String,
+        /// Its kind.
+        kind: Failure,
     },
     /// SIGTERM came before the one round was complete.
     #[error("stopped by a signal before the {} was complete; no partial snapshot was saved", .0.noun())]
@@ -104,7 +108,7 @@ pub enum AgentError {
 ///
 /// # Errors
 /// See [`AgentError`].
-pub fn run(config: Config, mode: Mode, parts: Parts) -> Result<Outcome, AgentError> {
+pub fn run(config: Config, mode: Mode, parts: Parts) -> Result<RunEnd, AgentError> {
     // Few threads, because the allocator keeps an arena for each.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -132,7 +136,7 @@ pub async fn daemon(
     config: Config,
     parts: Parts,
     terminate: mpsc::Receiver<()>,
-) -> Result<Outcome, AgentError> {
+) -> Result<RunEnd, AgentError> {
     let hangup = signals(parts.reload.as_ref().map(|_| SignalKind::hangup()).as_slice())?;
     let mut signals = Signals { terminate, hangup };
     let lock = Arc::new(Lock::take(&config.state_directory)?);
@@ -158,7 +162,7 @@ pub async fn daemon(
             }
         };
     }
-    Ok(Outcome::Stopped)
+    Ok(RunEnd::Stopped)
 }
 
 /// A daemon with its port and its socket.
@@ -209,7 +213,7 @@ pub async fn once(
     config: Config,
     parts: Parts,
     terminate: mpsc::Receiver<()>,
-) -> Result<Outcome, AgentError> {
+) -> Result<RunEnd, AgentError> {
     run_once(config, parts, terminate, RoundRequest::Plain).await
 }
 
@@ -222,7 +226,7 @@ pub async fn once_for_reclaim(
     config: Config,
     parts: Parts,
     terminate: mpsc::Receiver<()>,
-) -> Result<Outcome, AgentError> {
+) -> Result<RunEnd, AgentError> {
     run_once(config, parts, terminate, RoundRequest::Reclaim).await
 }
 
@@ -260,7 +264,7 @@ async fn run_once(
     parts: Parts,
     mut terminate: mpsc::Receiver<()>,
     request: RoundRequest,
-) -> Result<Outcome, AgentError> {
+) -> Result<RunEnd, AgentError> {
     let (metrics, _) = Metrics::new();
     let (directory, vault) = (config.state_directory.clone(), config.vault.url.clone());
     wait_for_agent_of_member(&config).await?;
@@ -270,7 +274,7 @@ async fn run_once(
             let message = Message::round(vault, request);
             let asking = socket::ask_at(&directory, socket::SOCKET, &message);
             return tokio::select! {
-                answer = asking => outcome_of(answer, error),
+                answer = asking => end_of(answer, &directory, error).await,
                 Some(()) = terminate.recv() => Err(AgentError::Interrupted(Job::Round)),
             };
         }
@@ -309,12 +313,20 @@ async fn run_once(
     outcome
 }
 
-/// Turns the running agent's answer into an outcome. `locked` is the error for an agent that
+/// How the round of the agent in `directory` has ended. `locked` is the error for an agent that
 /// accepts no requests.
-fn outcome_of(answer: Result<Answer, AskError>, locked: StateError) -> Result<Outcome, AgentError> {
+async fn end_of(
+    answer: Result<Answer, AskError>,
+    directory: &Path,
+    locked: StateError,
+) -> Result<RunEnd, AgentError> {
+    let failed = |kind, reason| Err(AgentError::Job { job: Job::Round, reason, kind });
     match answer {
-        Ok(Answer::Round(summary)) => Ok(Outcome::Round(Box::new((*summary).into()))),
-        Ok(Answer::Failed(reason)) => Err(AgentError::Job { job: Job::Round, reason }),
+        Ok(Answer::Round(summary)) => {
+            Ok(RunEnd::Round(Box::new(summary.into_report(directory).await)))
+        }
+        Ok(Answer::FailedAs(kind, reason)) => failed(kind, reason),
+        Ok(Answer::Failed(reason)) => failed(Failure::Other, reason),
         Ok(Answer::Refused(reason)) => Err(AgentError::Refused(reason)),
         Err(AskError::NoAgent(_)) | Ok(Answer::Noted | Answer::Checked(_) | Answer::Member(_)) => {
             Err(locked.into())
@@ -328,7 +340,7 @@ async fn one_round(
     worker: &mut Worker,
     mut history: RunHistory,
     terminate: &mut mpsc::Receiver<()>,
-) -> Result<Outcome, AgentError> {
+) -> Result<RunEnd, AgentError> {
     let started = Timestamp::now();
 
     let done = tokio::select! {
@@ -350,7 +362,7 @@ async fn one_round(
             tracing::error!(%error, "Cannot write the state file.");
         }
         let reason = done.error.unwrap_or_else(|| "the reason is unknown".to_owned());
-        return Err(AgentError::Job { job: Job::Round, reason });
+        return Err(AgentError::Job { job: Job::Round, reason, kind: worker.round_failure });
     };
     // The snapshot is stored. What fails from here on is a warning.
     let (mut unsaved, mut interrupted) = (saved.err(), false);
@@ -377,7 +389,7 @@ async fn one_round(
     }
     report.warnings.extend(interrupted.then(|| "the prune was stopped by a signal".to_owned()));
     report.warnings.extend(unsaved.map(|error| error.to_string()));
-    Ok(Outcome::Round(Box::new(report)))
+    Ok(RunEnd::Round(Box::new(report)))
 }
 
 /// Updates the node's files, the replicas and the object locks; a text for each failure.

@@ -24,6 +24,7 @@ use crate::daemon::checks::{CheckRequest, Report};
 use crate::daemon::jobs::RoundRequest;
 use crate::daemon::summary::RoundSummary;
 use holdfast_api::client::MOST_SOCKET_PATH_BYTES;
+use holdfast_policies::outcome::Failure;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io;
@@ -77,6 +78,9 @@ pub(super) struct Message {
     pub(super) request: Request,
     #[serde(default, rename = "forReclaim", skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_for_reclaim: bool,
+    /// Whether the client reads [`Answer::FailedAs`].
+    #[serde(default, rename = "withKind")]
+    pub(super) reads_kind: bool,
 }
 
 impl Message {
@@ -84,6 +88,7 @@ impl Message {
         Message {
             request: Request::Round { vault, take_over: request == RoundRequest::TakeOver },
             is_for_reclaim: request == RoundRequest::Reclaim,
+            reads_kind: true,
         }
     }
 }
@@ -98,6 +103,8 @@ pub enum Answer {
     Checked(Report),
     /// The round or the check failed, for this reason.
     Failed(String),
+    /// The round failed, with this kind and reason. Clients of earlier releases get `Failed`.
+    FailedAs(Failure, String),
     /// There will be no round, reload or check, for this reason.
     Refused(String),
     /// The request was received.

@@ -1,9 +1,15 @@
 //! The short report of a completed round that a running agent sends to `holdfast agent --once`.
 
-use crate::report::alarm::Alarm;
-use crate::snapshot::RoundReport;
+use crate::report::alarm::{Alarm, AlarmId};
+use crate::report::state::AgentState;
+use crate::snapshot::{Cause, RoundReport, Shortfall};
 use holdfast_vault::proto::CatalogueEntry;
 use serde::{Deserialize, Serialize};
+use std::path::Path;
+use std::time::Duration;
+
+/// An agent answers first, and then writes its state file. So often is that read, 50 ms apart.
+const STATE_READS: usize = 60;
 
 /// The main facts about a completed round.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +38,56 @@ pub struct RoundSummary {
     /// What failed, but endangers no snapshot yet.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// Why the snapshot is less than a whole backup; `None` from an agent of an earlier release.
+    #[serde(default)]
+    pub shortfalls: Option<Vec<Shortfall>>,
+}
+
+impl RoundSummary {
+    /// The report of the agent that has this state directory.
+    pub(super) async fn into_report(mut self, directory: &Path) -> RoundReport {
+        if self.shortfalls.is_none() && !(self.alarms.is_empty() && self.warnings.is_empty()) {
+            self.shortfalls = Some(self.judged_by(self.saved_state(directory).await.as_ref()));
+        }
+        self.into()
+    }
+
+    async fn saved_state(&self, directory: &Path) -> Option<AgentState> {
+        for _ in 0..STATE_READS {
+            let state = AgentState::load(directory).ok()?;
+            if state.snapshot.as_ref().is_some_and(|mark| mark.number >= self.snapshot) {
+                return Some(state);
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        None
+    }
+
+    /// An agent of an earlier release sends only texts. Its state file has the ids of the alarms,
+    /// and tells the warnings of the round from the others. All that it does not clear counts.
+    fn judged_by(&self, state: Option<&AgentState>) -> Vec<Shortfall> {
+        use AlarmId::{
+            ClockSkew, CorruptCluster, LockedReliefChains, NewLineage, RecoveryKeyOnly, RevisionLog,
+        };
+        let is_standing = |alarm: &Alarm| {
+            [
+                CorruptCluster,
+                NewLineage,
+                RevisionLog,
+                ClockSkew,
+                RecoveryKeyOnly,
+                LockedReliefChains,
+            ]
+            .contains(&alarm.id)
+        };
+        let alarms = self.alarms.iter().filter(|text| {
+            let mut known = state.iter().flat_map(|state| state.alarms.iter());
+            !known.any(|alarm| alarm.text == **text && is_standing(alarm))
+        });
+        let is_of_round = |text: &&String| state.is_none_or(|it| it.round_warnings.contains(text));
+        let found = alarms.chain(self.warnings.iter().filter(is_of_round));
+        found.map(|text| Cause::Unknown.because(text)).collect()
+    }
 }
 
 impl From<&RoundReport> for RoundSummary {
@@ -49,6 +105,7 @@ impl From<&RoundReport> for RoundSummary {
             hash_equal: report.hash_equal,
             alarms: report.alarms.iter().map(ToString::to_string).collect(),
             warnings: report.warnings.clone(),
+            shortfalls: Some(report.shortfalls.clone()),
         }
     }
 }
@@ -72,8 +129,46 @@ impl From<RoundSummary> for RoundReport {
             hash_equal: summary.hash_equal,
             alarms: summary.alarms.into_iter().map(Alarm::from).collect(),
             warnings: summary.warnings,
+            shortfalls: summary.shortfalls.unwrap_or_default(),
             verdicts: Vec::new(),
             lost: Vec::new(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_policies::outcome::Weight;
+
+    #[test]
+    fn the_texts_of_an_earlier_release_count_unless_its_state_clears_them() {
+        let sent = r#"{"snapshot":2,"revision":9,"records":1,"liveBytes":1,"uploadedBytes":1,
+            "stored":true,"endpoint":"a","streamBytes":1,"hashEqual":true,
+            "alarms":["restored","lacks records"],"warnings":["no quorum","prune failed"]}"#;
+        let summary: RoundSummary = serde_json::from_str(sent).unwrap();
+        let alarms = [(AlarmId::NewLineage, "restored"), (AlarmId::DamagedMember, "lacks records")];
+        let state = AgentState {
+            alarms: alarms.into_iter().map(|(id, text)| Alarm::new(id, text)).collect(),
+            round_warnings: vec!["no quorum".to_owned()],
+            ..AgentState::default()
+        };
+        let texts = |state| Vec::from_iter(summary.judged_by(state).into_iter().map(|it| it.text));
+        assert_eq!(texts(Some(&state)), ["lacks records", "no quorum"]);
+        assert_eq!(texts(None).len(), 4);
+    }
+
+    #[test]
+    fn a_shortfall_keeps_its_weight_on_the_socket_and_other_warnings_are_notes() {
+        use Cause::{Policy, Quorum, Unknown, Unsupported};
+        for cause in [Quorum, Unsupported, Policy, Unknown] {
+            let mut report = RoundReport { warnings: vec!["other".into()], ..Default::default() };
+            report.fall_short(cause, Some("own"));
+            let sent = serde_json::to_string(&RoundSummary::from(&report)).unwrap();
+            let read = RoundReport::from(serde_json::from_str::<RoundSummary>(&sent).unwrap());
+            let [other, own] = &read.caveats()[..] else { panic!("{read:?}") };
+            assert!(other.is_note() && own.weight() >= Weight::Doubt, "{cause:?}");
+        }
+        assert_eq!(serde_json::from_str::<Cause>(r#""ofALaterRelease""#).unwrap(), Unknown);
     }
 }

@@ -5,6 +5,7 @@ use super::admission::mark;
 use super::findings::{MOST_FINDINGS, committed_entry, lost_objects, raise_alarms};
 use super::old_keys::{Processes, compacted_end};
 use super::recognition::Recognition;
+use super::shortfall::{Cause, Records};
 use super::take::Content;
 use super::{MemberSnapshot, Round, RoundError, RoundReport, Stored};
 use crate::config::UNCHECKED;
@@ -63,32 +64,23 @@ impl Round<'_> {
             let outcome = vault.snapshot(taken.content.source(), &options).await?;
             (entry, summary) = committed_entry(vault, &taken.choice, outcome)?;
         }
-        if let Some(Agreement::Warn(skew) | Agreement::Stop(skew)) =
-            summary.as_ref().map(|summary| summary.clocks.agreement())
-        {
-            let text = format!(
-                "{skew}: set the clock; nothing is deleted when the difference exceeds 10 minutes"
-            );
-            alarms.push(Alarm::new(AlarmId::ClockSkew, text));
-        }
-        let v2_keys =
-            v2::find(&self.config.etcd, &taken.client, &taken.choice.status.version).await;
+        alarms.extend(summary.as_ref().and_then(clock_alarm));
         let is_accepted = taken.linearizable && vault.relief_of().is_none();
         if is_accepted {
             failures::forget_silent(&mut self.context.shared.lock().state.failed_members);
         }
-        alarms.extend(self.member_alarms());
-        alarms.extend(self.agreement().await?.alarm());
-        let state = &mut self.context.shared.lock().state;
-        if is_accepted {
-            state.follow(mark(vault, &taken.choice.status));
-            state.unrelated = None;
-        }
-        let mut warnings = Vec::from_iter(v2::warning(v2_keys, &state.round_warnings));
-        warnings.extend((!taken.linearizable).then(|| NO_QUORUM.to_owned()));
-        warnings.extend(too_old_warning(&taken.choice.status.version));
-        self.has_stored_confirmed.set(taken.reached && summary.is_some());
-        let report = RoundReport {
+        let undecided = self.agreement().await?.alarm();
+        let facts = match &summary {
+            Some(_) => taken.content.source().facts(),
+            // The writer of that snapshot reads it back.
+            None => vault.facts(&entry).await.unwrap_or_default(),
+        };
+        let findings = summary.as_ref().map_or(&[][..], |summary| &summary.findings);
+        let is_undecided = undecided.is_some();
+        let records = Records { entry: &entry, facts: &facts, findings, hash_equal, is_undecided };
+        alarms.extend(self.member_alarms().into_iter().chain(undecided));
+        let mut report = RoundReport {
+            shortfalls: records.shortfalls(),
             entry,
             stored: summary.is_some(),
             whole: taken.is_whole(),
@@ -96,11 +88,28 @@ impl Round<'_> {
             endpoint: taken.choice.endpoint.clone(),
             hash_equal,
             alarms,
-            warnings,
+            warnings: Vec::new(),
             verdicts,
             lost: lost.unwrap_or_default(),
         };
+        self.judge_source(taken, &mut report).await;
+        if is_accepted {
+            let state = &mut self.context.shared.lock().state;
+            state.follow(mark(vault, &taken.choice.status));
+            state.unrelated = None;
+        }
+        self.has_stored_confirmed.set(taken.reached && report.stored);
         Ok(Stored { report, first, stop: taken.stop.clone() })
+    }
+
+    /// Adds what no snapshot of this member has.
+    async fn judge_source(&self, taken: &MemberSnapshot, report: &mut RoundReport) {
+        let version = &taken.choice.status.version;
+        let v2_keys = v2::find(&self.config.etcd, &taken.client, version).await;
+        let v2_keys = v2::warning(v2_keys, &self.context.shared.lock().state.round_warnings);
+        report.fall_short(Cause::Unsupported, v2_keys);
+        report.fall_short(Cause::Quorum, (!taken.linearizable).then_some(NO_QUORUM));
+        report.fall_short(Cause::Unsupported, too_old_warning(version));
     }
 
     async fn write(
@@ -238,4 +247,13 @@ impl Round<'_> {
         }
         verdicts
     }
+}
+
+fn clock_alarm(summary: &Summary) -> Option<Alarm> {
+    let (Agreement::Warn(skew) | Agreement::Stop(skew)) = summary.clocks.agreement() else {
+        return None;
+    };
+    let text =
+        format!("{skew}: set the clock; nothing is deleted when the difference exceeds 10 minutes");
+    Some(Alarm::new(AlarmId::ClockSkew, text))
 }

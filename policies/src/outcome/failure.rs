@@ -37,6 +37,7 @@ pub enum Failure {
     /// The reader of the result has closed the pipe.
     BrokenPipe,
     /// Anything else.
+    #[serde(other)]
     Other,
 }
 

@@ -248,6 +248,45 @@ kinds! {
 
     // `backup`, `setup`, `config` and the maintenance of a vault.
 
+    /// The new snapshot does not give the HashKV of its member.
+    HashDiffers => LOSS.stops_nothing(),
+    /// The member had no quorum during the backup, so the cluster may have newer data.
+    TakenWithoutQuorum => DOUBT.stops_nothing(),
+    /// etcd has keys of its v2 API, or a version for which no backup can be restored.
+    EtcdUnsupported => LOSS,
+    /// The vault may keep less than this node's configuration asks for.
+    PolicyNotInForce => DOUBT.stops_nothing(),
+    /// An agent of another release has found something, and it may be about the new snapshot.
+    BackupUnjudged => DOUBT.stops_nothing(),
+    /// The agent has an alarm or a warning that is not about the new snapshot.
+    AgentAlarm => note("the snapshot has all that the cluster has, and `status` reports the rest"),
+    /// The running agent has refused the configuration that `setup` has tested.
+    AgentNotReloaded => UNFINISHED,
+    /// The agent would get a token of the store that expires within hours, or lack a file of it.
+    CredentialsUnfit => LOSS,
+    /// The agent may not see a file or a proxy as this command does.
+    AgentEnvironment => note("`setup` ends with a backup by the agent, and fails with that"),
+    /// A check has advice on a setting or a store.
+    SettingAdvice => note("backups work with it, and the operator has chosen it"),
+    /// The recovery sheet names an address that the vault has left.
+    SheetNotRenewed => UNFINISHED,
+    /// Earlier backups of this user went to a vault that is no longer at its address.
+    VaultReplaced => note("--init asks for a new vault, and without it the backup fails"),
+    /// The bucket hides a deleted vault where the new one would be.
+    VaultHidden => DOUBT,
+    /// Objects of the vault or its copy are damaged, so the work on them is left undone.
+    DamageRemains => LOSS.stops_nothing(),
+    /// A prune differs from an earlier one, or nodes or clocks disagree.
+    PruneRemark => note("the prune keeps more, or follows an `unpin`"),
+    /// The copy has objects that its source has pruned, or never had.
+    CopyHasMore => note("it has all that its source has"),
+    /// The recovery key does not open everything, or the configuration names another one.
+    RecoveryKeyDiffers => note("the configured keys open the vault, and the agent has an alarm"),
+    /// A rewrap has skipped data keys that only the recovery key opens.
+    RewrapSkipped => UNFINISHED,
+    /// All wrapped keys of a data key are lost.
+    DataKeyLost => note("no key opens it, so the rewrap leaves none in use"),
+
     // `status`, `drill`, `fleet` and the other checks.
 
     /// A check has found something that needs attention.

@@ -4,6 +4,7 @@
 use anyhow::{Context, ensure};
 use holdfast_agent::Config;
 use holdfast_agent::vaults::sheet::Sheet;
+use holdfast_policies::outcome::{Kind, Outcome};
 use holdfast_restore::control_plane::files::{Disk, Files, absolute, private_file};
 use holdfast_restore::plan::shell_line;
 use holdfast_restore::recover::journal;
@@ -11,13 +12,13 @@ use holdfast_restore::text;
 use holdfast_vault::Vault;
 use std::path::Path;
 
-/// Writes the sheet unless it is there, and returns what to say about it.
+/// Writes the sheet unless it is there, and returns what to say about it if it is right.
 pub(super) fn write(
     path: &str,
     config: &Config,
     vault: &Vault,
-    now_ms: i64,
-) -> anyhow::Result<String> {
+    outcome: &Outcome,
+) -> anyhow::Result<Option<String>> {
     let (disk, address, print) = (Disk::own(), vault.store().address(), vault.fingerprint());
     let name = Path::new(path).file_name().unwrap_or_default().to_string_lossy();
     let cluster = Vec::from_iter(config.vault.cluster_id.iter().flat_map(|it| ["--cluster", it]));
@@ -37,7 +38,7 @@ pub(super) fn write(
     if !disk.has(path) {
         let head = format!(
             "Holdfast recovery sheet, {}. Whoever has it and can read the store owns the cluster.\n{facts}",
-            text::time(now_ms)
+            text::time(crate::cli::now_ms())
         );
         let head: String = head.lines().flat_map(|line| ["# ", line, "\n"]).collect();
         journal::write(
@@ -49,14 +50,16 @@ pub(super) fn write(
     let is_current = disk.text(path).is_some_and(|it| it.contains(&print) && it.ends_with(&*keys));
     ensure!(is_current, "{path} is not the sheet of this vault and its keys: give another --sheet");
     if let Some(sheet) = Sheet::read(Path::new(path)).filter(|sheet| sheet.address != address) {
-        return Ok(format!(
-            "WARNING: the recovery sheet {path} names the vault's former address, {}. Run this again \
-             with --sheet NEW-FILE, and replace every copy of the old sheet.",
+        let text = format!(
+            "the recovery sheet {path} names the vault's former address, {}. Run this again with \
+             --sheet NEW-FILE, and replace every copy of the old sheet",
             sheet.address
-        ));
+        );
+        outcome.add(Kind::SheetNotRenewed, text);
+        return Ok(None);
     }
-    Ok(format!(
+    Ok(Some(format!(
         "The recovery sheet is {path}. It has the key, without which nothing can be restored.\n\
          MOVE IT OFF THE CLUSTER, and keep credentials of the store with it.\n{facts}"
-    ))
+    )))
 }

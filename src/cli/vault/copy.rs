@@ -1,16 +1,19 @@
 //! `holdfast vault copy`: copies a cluster's part of a vault to another store.
 
 use crate::cli::access::{VaultArguments, given};
-use crate::cli::legacy::ExitCode;
+use crate::cli::consent::{self, Consent};
+use crate::cli::document::Document;
 use crate::cli::progress::Progress;
 use clap::Args;
 use holdfast_agent::vaults::VaultPlace;
 use holdfast_agent::vaults::damage::of_unreadable;
+use holdfast_policies::outcome::{Answer, Kind, Outcome};
 use holdfast_restore::text;
 use holdfast_vault::agents::recorded_damage;
 use holdfast_vault::copy::CopyMode;
 use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::nodes;
+use serde_json::json;
 use std::ffi::OsString;
 
 /// Arguments of `holdfast vault copy`.
@@ -28,15 +31,16 @@ pub(crate) struct CopyArguments {
     vault: VaultArguments,
 }
 
-pub(super) async fn copy(arguments: &CopyArguments) -> anyhow::Result<ExitCode> {
-    let (source, address) =
-        (arguments.vault.resolve(crate::cli::legacy::outcome())?, given(&arguments.to)?);
+pub(super) async fn copy(arguments: &CopyArguments, outcome: &Outcome) -> anyhow::Result<Document> {
+    let (source, address) = (arguments.vault.resolve(outcome)?, given(&arguments.to)?);
     anyhow::ensure!(address != source.place.address, "--to is the vault itself: {address}");
     let store_number =
         source.configured.as_ref().and_then(|vault| vault.store_number(&address)).unwrap_or(1);
     let place = VaultPlace { address, store_number, ..source.place.clone() };
-    let mut vault = source.open(crate::cli::legacy::outcome()).await?;
-    crate::cli::access::VaultPlace::hidden(&vault, LogSearch::Missing).await.legacy();
+    let mut vault = source.open(outcome).await?;
+    let hidden = crate::cli::access::VaultPlace::hidden(&vault, LogSearch::Missing).await;
+    outcome.take(hidden.answered_by(&[Answer::Inventory]));
+    consent::permit(outcome, Consent::Implied)?;
     let target = place.store(!arguments.heal)?;
     let progress = Progress::reading("Copying", vault.store(), 0);
     // Either store may be the one that a check has found damaged.
@@ -56,24 +60,26 @@ pub(super) async fn copy(arguments: &CopyArguments) -> anyhow::Result<ExitCode> 
     if arguments.heal {
         let (era, number) = (vault.head().era, vault.head().number);
         if target.exists(&vault.access().names().commit(era, number + 1)).await? {
-            errln!(
-                "Warning: this copy ends at commit {number}, so later objects were neither read \
-             nor repaired; run `holdfast vault check` on {}",
+            let text = format!(
+                "this copy ends at commit {number}, so later objects were neither read nor \
+                 repaired; run `holdfast vault check` on {}",
                 target.address()
             );
+            outcome.add(Kind::CopyHasMore, text);
         }
     } else if !source.is_past() {
         let lost = of_unreadable(vault.chain(), &report.unavailable);
-        super::check::record(&vault, &lost, Vec::new(), crate::cli::legacy::outcome()).await;
+        super::check::record(&vault, &lost, Vec::new(), outcome).await;
     }
     for name in &report.unavailable {
-        outln!("DAMAGED {name}: neither store has a sound copy");
+        super::print_damage(format!("{name}: neither store has a sound copy"), outcome);
     }
     for name in &report.unsound_packs {
-        outln!("DAMAGED {name} in the copy, so its log objects stay there; use --heal");
+        let text = format!("{name} in the copy, so its log objects stay there; use --heal");
+        super::print_damage(text, outcome);
     }
     if let Some(denied) = &report.denied {
-        errln!("WARNING: pruned objects stay in the copy: {denied}");
+        outcome.add(Kind::CopyHasMore, format!("pruned objects stay in the copy: {denied}"));
     }
     outln!(
         "Copied {} ({}) to {}, up to commit {}; deleted {} there",
@@ -83,9 +89,14 @@ pub(super) async fn copy(arguments: &CopyArguments) -> anyhow::Result<ExitCode> 
         vault.head().number,
         text::count(report.deleted, "object")
     );
-    let mut is_sound = report.unavailable.is_empty() && report.unsound_packs.is_empty();
     if arguments.heal {
-        is_sound &= super::healed::print(&vault, &place, &report.unavailable).await;
+        outcome.extend_shown(super::healed::print(&vault, &place, &report.unavailable).await);
     }
-    Ok(if is_sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(Document::object(json!({
+        "to": target.address(),
+        "commit": vault.head().number,
+        "copied": report.copied,
+        "copied_bytes": report.copied_bytes,
+        "deleted": report.deleted,
+    })))
 }

@@ -3,15 +3,16 @@
 
 use crate::cli::{intervals, replicas};
 use holdfast_agent::vaults::VaultPlace;
+use holdfast_policies::outcome::{Caveat, Kind};
 use holdfast_vault::Vault;
 use holdfast_vault::log::{Log, Obstacle};
 use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::store::Condition;
 use std::collections::BTreeSet;
 
-/// Prints what the healed store restores, and the damage that remains; whether there is none.
+/// Prints what the healed store restores, and the damage that remains, which it also returns.
 /// `named`: the damaged objects that were printed already.
-pub(super) async fn print(source: &Vault, healed: &VaultPlace, named: &[String]) -> bool {
+pub(super) async fn print(source: &Vault, healed: &VaultPlace, named: &[String]) -> Vec<Caveat> {
     let remaining = remaining_damage(source, healed, named).await.unwrap_or_else(|error| {
         BTreeSet::from([format!("cannot tell what it restores: {}", crate::cli::describe(&error))])
     });
@@ -21,7 +22,7 @@ pub(super) async fn print(source: &Vault, healed: &VaultPlace, named: &[String])
     if !remaining.is_empty() {
         outln!("Heal it from another copy, or take a new backup; `holdfast vault check` says more");
     }
-    remaining.is_empty()
+    remaining.iter().map(|reason| Caveat::new(Kind::DamageRemains, reason)).collect()
 }
 
 async fn remaining_damage(

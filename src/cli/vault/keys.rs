@@ -1,15 +1,20 @@
 //! `holdfast vault keys`, `recovery-key` and `rewrap`.
 
 use crate::cli::access::VaultArguments;
-use crate::cli::legacy::ExitCode;
-use crate::cli::replicas;
+use crate::cli::contract::Output;
+use crate::cli::creation::print_new;
+use crate::cli::document::Document;
 use crate::cli::table::Table;
+use crate::cli::{output, replicas};
 use clap::Args;
 use holdfast_agent::vaults::keys::{Need, OtherNeeds, misplaces_recovery_key};
+use holdfast_policies::outcome::{Failure, Kind, Outcome};
 use holdfast_restore::text;
 use holdfast_vault::format::SystemEntropy;
 use holdfast_vault::keys::RecoveryKey;
-use holdfast_vault::rewrap::KeyUse;
+use holdfast_vault::rewrap::{KeyUse, RewrapReport};
+use serde_json::{Value, json};
+use zeroize::Zeroizing;
 
 /// Arguments of `holdfast vault keys`.
 #[derive(Args)]
@@ -18,12 +23,12 @@ pub(crate) struct KeysArguments {
     vault: VaultArguments,
 }
 
-pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> {
-    let place = arguments.vault.resolve(crate::cli::legacy::outcome())?;
+pub(crate) async fn keys(arguments: &KeysArguments, outcome: &Outcome) -> anyhow::Result<Document> {
+    let place = arguments.vault.resolve(outcome)?;
     let configured: Vec<String> =
         place.place.providers.names().iter().map(ToString::to_string).collect();
     let replicas = replicas::of(&place)?;
-    let vault = place.open(crate::cli::legacy::outcome()).await?;
+    let vault = place.open(outcome).await?;
     let uses = vault.key_uses().await?;
     let own_needs = vault.key_needs().await?;
     let mut needs = OtherNeeds::default();
@@ -40,12 +45,22 @@ pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> 
         "data encrypted with it",
         "status",
     ]);
+    let mut keys = Vec::new();
     for (line, need) in uses.into_iter().zip(&own_needs) {
         let provider = match (&*line.provider_kind, &*line.provider_name) {
             (kind, "") => kind.to_owned(),
             (kind, name) => format!("{kind} {name}"),
         };
-        let remark = remark(Need::of(need, &others, &needs), &line);
+        let need = Need::of(need, &others, &needs);
+        let remark = remark(need, &line);
+        keys.push(json!({
+            "provider": provider,
+            "key_id": line.key_id,
+            "data_keys": line.seeds,
+            "only_data_keys": line.only_seeds,
+            "needed": need != Need::Nobody,
+            "status": remark,
+        }));
         table.add_row([
             provider,
             line.key_id,
@@ -60,7 +75,7 @@ pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> 
         outln!("{remark}");
     }
     if let Some(problem) = vault.recovery_key_problem(None).await {
-        outln!("WARNING: {problem}");
+        outcome.add(Kind::RecoveryKeyDiffers, problem);
     }
     match vault.recovery_only_seeds() {
         0 => {}
@@ -70,7 +85,9 @@ pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> 
             text::count(left, "data key")
         ),
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(Document::object(
+        json!({"keys": keys, "configured": configured, "recovery_only": vault.recovery_only_seeds()}),
+    ))
 }
 
 fn remark(need: Need, key: &KeyUse) -> String {
@@ -100,13 +117,40 @@ pub(crate) fn new_recovery() -> RecoveryKey {
     RecoveryKey::random(&mut SystemEntropy)
 }
 
-/// Prints a recovery key with its instructions.
-pub(crate) fn print_recovery(key: &RecoveryKey) {
+/// Arguments of `holdfast vault recovery-key`.
+#[derive(Args)]
+pub(crate) struct RecoveryKeyArguments {
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    output: Output,
+}
+
+pub(super) fn recovery_key(arguments: &RecoveryKeyArguments) -> anyhow::Result<Document> {
+    let mut fields = json!({});
+    give_recovery(&new_recovery(), arguments.output, &mut fields)?;
+    Ok(Document::object(fields))
+}
+
+/// Prints a recovery key with its instructions, or adds it to the `fields` of the JSON. It exists
+/// nowhere else, so `--quiet` does not hold it back.
+pub(super) fn give_recovery(
+    key: &RecoveryKey,
+    format: Output,
+    fields: &mut Value,
+) -> anyhow::Result<()> {
+    output::release();
+    let recipient = key.recipient();
+    if format == Output::Json {
+        fields["recovery_key"] = Value::String(key.to_text().as_str().to_owned());
+        fields["recovery_key_id"] = json!(recipient.key_id());
+        fields["recovery_recipient"] = json!(recipient.to_text());
+        return Ok(());
+    }
     outln!(
         "Recovery key {}. Write this on paper; it is shown only now and is not stored:\n",
-        key.recipient().key_id()
+        recipient.key_id()
     );
-    println!("  {}\n", &*key.to_text());
+    print_new(&Zeroizing::new(["  ", &key.to_text(), "\n\n"].concat()))?;
     outln!(
         "With --recovery-key-file it opens all data that is encrypted from now on. Put its \
          recipient into the agent's configuration, below `vault:`, so that backups continue \
@@ -114,7 +158,7 @@ pub(crate) fn print_recovery(key: &RecoveryKey) {
          `holdfast vault rewrap --config agent.yaml` afterwards. Do not publish the recipient: \
          with it, anybody can make a vault that the paper key opens.\n"
     );
-    println!("  recoveryRecipient: {}", key.recipient().to_text());
+    print_new(&format!("  recoveryRecipient: {}\n", recipient.to_text()))
 }
 
 /// Arguments of `holdfast vault rewrap`.
@@ -127,19 +171,23 @@ pub(crate) struct RewrapArguments {
     new_index_seed: bool,
 }
 
-pub(crate) async fn rewrap(arguments: &RewrapArguments) -> anyhow::Result<ExitCode> {
-    let place = arguments.vault.resolve(crate::cli::legacy::outcome())?;
-    let mut vault = place.open_to_write(crate::cli::legacy::outcome()).await?;
+pub(crate) async fn rewrap(
+    arguments: &RewrapArguments,
+    outcome: &Outcome,
+) -> anyhow::Result<Document> {
+    let place = arguments.vault.resolve(outcome)?;
+    let mut vault = place.open_to_write(outcome).await?;
     let (old_key, new_key) = (vault.recovery_key(), vault.other_recovery_key());
     if let Some(config) = &place.configured
         && misplaces_recovery_key(config, &place.place.address, &vault)
     {
-        anyhow::bail!(
+        anyhow::bail!(Failure::Refused.because(
             "this would give the configuration's recovery key to another cluster. Use that \
              cluster's configuration, or --from and --keys without one"
-        );
+        ));
     }
     let report = vault.rewrap().await?;
+    note_left_out(&report, outcome);
     match report.number {
         Some(number) => outln!(
             "Rewrapped {}; {} already up to date (commit {number})",
@@ -165,22 +213,34 @@ pub(crate) async fn rewrap(arguments: &RewrapArguments) -> anyhow::Result<ExitCo
     if arguments.new_index_seed {
         outln!("Created a new index key (commit {})", vault.rotate_index_seed().await?);
     }
-    if report.locked > 0 {
-        outln!(
-            "Skipped {} that only the recovery key opens: run this again with --recovery-key-file",
-            text::count(report.locked, "data key")
-        );
-    }
-    if report.lost > 0 {
-        outln!(
-            "All wrapped keys of {} are lost. The next backup stores again what it needs of their data",
-            text::count(report.lost, "data key")
-        );
-    }
     outln!(
         "A rewrap does not revoke the old key: copies of the old wrapped keys (object versions, \
          locked objects, replicas) still open with it. If a key was stolen, create a new vault, \
          back up to it and delete the old one."
     );
-    Ok(ExitCode::SUCCESS)
+    Ok(Document::object(json!({
+        "rewrapped": report.rewrapped,
+        "current": report.current,
+        "skipped": report.locked,
+        "lost": report.lost,
+        "commit": report.number,
+        "recovery_key_id": vault.recovery_key().map(|key| key.key_id()),
+    })))
+}
+
+fn note_left_out(report: &RewrapReport, outcome: &Outcome) {
+    if report.locked > 0 {
+        let text = format!(
+            "skipped {} that only the recovery key opens: run this again with --recovery-key-file",
+            text::count(report.locked, "data key")
+        );
+        outcome.add(Kind::RewrapSkipped, text);
+    }
+    if report.lost > 0 {
+        let text = format!(
+            "all wrapped keys of {} are lost. The next backup stores again what it needs of their data",
+            text::count(report.lost, "data key")
+        );
+        outcome.add(Kind::DataKeyLost, text);
+    }
 }

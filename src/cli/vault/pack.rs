@@ -1,13 +1,15 @@
 //! `holdfast vault pack`: switches a vault to packs, and packs its log.
 
 use crate::cli::access::VaultArguments;
-use crate::cli::legacy::ExitCode;
-use crate::cli::legacy::confirm;
+use crate::cli::consent::{self, Consent};
+use crate::cli::document::Document;
 use crate::cli::progress::Progress;
 use clap::Args;
 use holdfast_agent::vaults::packing;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::text;
 use holdfast_vault::log::PackReport;
+use serde_json::json;
 
 /// Arguments of `holdfast vault pack`.
 #[derive(Args)]
@@ -22,16 +24,16 @@ pub(crate) struct PackArguments {
     vault: VaultArguments,
 }
 
-pub(super) async fn pack(arguments: &PackArguments) -> anyhow::Result<ExitCode> {
-    let place = arguments.vault.resolve(crate::cli::legacy::outcome())?;
-    let mut vault = place.open_to_write(crate::cli::legacy::outcome()).await?;
+pub(super) async fn pack(arguments: &PackArguments, outcome: &Outcome) -> anyhow::Result<Document> {
+    let place = arguments.vault.resolve(outcome)?;
+    let mut vault = place.open_to_write(outcome).await?;
     if !vault.head().packs_log {
         outln!(
             "Versions of Holdfast without packs will neither back up to {} nor restore from it. \
              This cannot be undone.",
             vault.store().address()
         );
-        confirm("Are all agents upgraded?", arguments.yes)?;
+        consent::permit(outcome, Consent::unless(arguments.yes, "Are all agents upgraded?"))?;
         if let Some(number) = vault.begin_packs().await? {
             outln!("The vault packs its revision log from commit {number} on.");
         }
@@ -55,5 +57,10 @@ pub(super) async fn pack(arguments: &PackArguments) -> anyhow::Result<ExitCode> 
             text::bytes(all.pack_bytes)
         ),
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(Document::object(json!({
+        "objects": all.objects,
+        "object_bytes": all.object_bytes,
+        "packs": all.packs,
+        "pack_bytes": all.pack_bytes,
+    })))
 }

@@ -1,8 +1,10 @@
 //! `holdfast vault prune`: prints the plan with a reason for each snapshot, then carries it out.
 
 use crate::cli::access::VaultArguments;
-use crate::cli::legacy::ExitCode;
+use crate::cli::consent::{self, Consent};
+use crate::cli::document::Document;
 use crate::cli::table::Table;
+use anyhow::Context;
 use clap::Args;
 use holdfast_agent::config::Config;
 use holdfast_agent::report::notes;
@@ -11,14 +13,16 @@ use holdfast_agent::vaults::damage::of_unreadable;
 use holdfast_agent::vaults::findings;
 use holdfast_agent::vaults::manual_prune::{Choice, Request, with_configuration};
 use holdfast_policies::duration;
-use holdfast_policies::retention::{KeepReason, Outcome, RetentionDecision, RetentionPolicy};
+use holdfast_policies::outcome::{Failure, Kind, Outcome, Permit};
+use holdfast_policies::retention::{self, KeepReason, RetentionDecision, RetentionPolicy};
 use holdfast_restore::evidence::damaged_objects;
 use holdfast_restore::fetch::candidate;
 use holdfast_restore::text;
 use holdfast_vault::nodes::{self, Nodes};
-use holdfast_vault::prune::{Plan, PruneReport};
+use holdfast_vault::prune::{Plan, PruneOptions, PruneReport};
 use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::vault::Vault;
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
@@ -97,52 +101,75 @@ impl PruneArguments {
     }
 }
 
-pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode> {
+pub(crate) async fn prune(
+    arguments: &PruneArguments,
+    outcome: &Outcome,
+) -> anyhow::Result<Document> {
     let request = arguments.request();
-    request.check()?;
-    let place = arguments.vault.resolve(crate::cli::legacy::outcome())?;
+    request.check().map_err(|refusal| Failure::Refused.because(refusal))?;
+    let place = arguments.vault.resolve(outcome)?;
     let config = place.config.clone();
-    let mut vault = if arguments.plan_only {
-        place.open(crate::cli::legacy::outcome()).await?
-    } else {
-        place.open_to_write(crate::cli::legacy::outcome()).await?
-    };
-    let mut nodes = present_nodes(&vault, config.as_ref()).await?;
-    if let Some(doubt) = nodes.doubt().filter(|_| arguments.plan_only) {
-        errln!("Warning: the plan ignores a node, because {doubt}.");
-        nodes.unreadable.clear();
-    }
-    let choice = Choice::among(&nodes, vault.head(), &request, config.as_ref())?;
-    print_policy(&choice, &nodes);
+    let mut vault = place.open_to_write(outcome).await?;
+    vault.chain().check_writable()?;
+    let nodes = present_nodes(&vault, config.as_ref()).await?;
+    let choice = Choice::among(&nodes, vault.head(), &request, config.as_ref())
+        .map_err(|refusal| Failure::Refused.because(refusal))?;
+    print_policy(&choice);
+    nodes.disagreements().iter().for_each(|text| outcome.add(Kind::PruneRemark, text));
     let mut history = vault.history().await?;
     let pins = std::mem::take(&mut history.pins);
     let (mut options, stronger) = choice.options(&request, config.as_ref(), history);
     if !stronger.is_empty() {
-        errln!(
-            "Warning: the agent's policy has become weaker. This prune also keeps what it asked \
+        let text = format!(
+            "the agent's policy has become weaker. This prune also keeps what it asked \
              for earlier: {}. If you made that change, confirm it with the --keep options and \
              --grace, or with `retention` in this machine's configuration. If not, see \
-             SECURITY.md.",
+             SECURITY.md",
             stronger.join("; ")
         );
+        outcome.add(Kind::PruneRemark, text);
     }
     let state = config.as_ref().map(|config| config.state_directory.as_path());
-    options.broken = broken_snapshots(&mut vault, state, arguments.plan_only).await?;
+    options.broken = broken_snapshots(&mut vault, state).await?;
     let plan = vault.plan_prune(&options).await?;
     print_plan(&vault, &plan);
     for pin in plan.verdicts.iter().filter(|it| !it.is_kept()).filter_map(|it| pins.get(&it.number))
     {
         if pin.expires_ms == 0 || pin.expires_ms > plan.clocks.now_ms() {
-            errln!(
-                "Warning: snapshot {} goes because its pin {:?} was removed.",
-                pin.snapshot,
-                pin.reason
-            );
+            let (number, reason) = (pin.snapshot, &pin.reason);
+            let text = format!("snapshot {number} goes because its pin {reason:?} was removed");
+            outcome.add(Kind::PruneRemark, text);
         }
     }
-    if arguments.plan_only {
-        return Ok(ExitCode::SUCCESS);
+    let snapshots = Vec::from_iter(plan.verdicts.iter().map(|verdict| {
+        let (decision, reason) = decision(verdict);
+        json!({"number": verdict.number, "decision": decision, "reason": reason})
+    }));
+    let mut fields = json!({"dry_run": arguments.plan_only, "snapshots": snapshots});
+    let permit = consent::permit(outcome, Consent::Unattended)?;
+    let mut stopped = plan.objects.stopped.as_ref().map(ToString::to_string);
+    if !arguments.plan_only {
+        let report = execute(&mut vault, options, &nodes, &permit).await?;
+        print_report(&report, outcome);
+        let damaged = of_unreadable(vault.chain(), &report.damaged);
+        super::check::record(&vault, &damaged, Vec::new(), outcome).await;
+        fields["removed"] = json!(report.forgotten);
+        fields["marked"] = json!(report.condemned);
+        fields["deleted"] = json!(report.swept);
+        fields["freed_bytes"] = json!(report.freed_bytes);
+        stopped = report.stopped;
     }
+    let refusal =
+        stopped.map(|why| Failure::Refused.because(format!("nothing was changed: {why}")));
+    Ok(Document::object(fields).failed_with(refusal))
+}
+
+async fn execute(
+    vault: &mut Vault,
+    mut options: PruneOptions,
+    nodes: &Nodes,
+    _: &Permit,
+) -> anyhow::Result<PruneReport> {
     let mut report = vault.prune(&options).await?;
     if options.grace.configured.is_zero() && report.condemned + report.expired > 0 {
         // Without a grace period, the objects marked by the first run can be deleted at once.
@@ -157,17 +184,7 @@ pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode
     if report.stopped.is_none() {
         nodes.sweep(vault.access()).await;
     }
-    print_report(&report);
-    super::check::record(
-        &vault,
-        &of_unreadable(vault.chain(), &report.damaged),
-        Vec::new(),
-        crate::cli::legacy::outcome(),
-    )
-    .await;
-    let is_done =
-        report.stopped.is_none() && report.unsound_packs.is_empty() && report.damaged.is_empty();
-    Ok(if is_done { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(report)
 }
 
 /// The nodes of the vault, with this machine's configuration as one of them.
@@ -178,7 +195,7 @@ async fn present_nodes(vault: &Vault, config: Option<&Config>) -> anyhow::Result
     Ok(with_configuration(nodes, config, agent_id))
 }
 
-fn print_policy(choice: &Choice, nodes: &Nodes) {
+fn print_policy(choice: &Choice) {
     let Choice { policy, source, .. } = choice;
     let others = choice.other_zones();
     let others =
@@ -189,9 +206,6 @@ fn print_policy(choice: &Choice, nodes: &Nodes) {
         policy.zone,
         others.collect::<String>()
     );
-    for disagreement in nodes.disagreements() {
-        outln!("Note: {disagreement}");
-    }
 }
 
 /// Snapshots that drills, checks or this machine's agent found to be broken. They do not count for
@@ -199,21 +213,12 @@ fn print_policy(choice: &Choice, nodes: &Nodes) {
 async fn broken_snapshots(
     vault: &mut Vault,
     state: Option<&Path>,
-    plan_only: bool,
 ) -> anyhow::Result<BTreeSet<u64>> {
     let mut noted = Vec::new();
     if let Some(directory) = state.filter(|directory| directory.is_dir()) {
-        noted = match notes::noted(directory) {
-            // Everybody who can read the vault may print the plan.
-            Err(error) if plan_only => {
-                errln!(
-                    "Warning: the plan ignores damage that the agent found, because its notes cannot be \
-                     read: {error}"
-                );
-                Vec::new()
-            }
-            noted => noted?,
-        };
+        noted = notes::noted(directory).context(
+            "cannot read which snapshots the agent has found broken; run this as the agent's user",
+        )?;
     }
     let verdict = findings::examine(vault, &noted).await?.0;
     vault.chain().damage().adopt_findings(damaged_objects(vault.chain(), &verdict));
@@ -248,9 +253,6 @@ fn print_plan(vault: &Vault, plan: &Plan) {
     }
     outln!("{table}");
     let objects = &plan.objects;
-    if let Some(skew) = &objects.stopped {
-        outln!("Nothing will be changed: {skew}");
-    }
     outln!(
         "{} ({}) will be marked for deletion; {} will be deleted; {} waiting for the grace period to \
          end",
@@ -279,23 +281,25 @@ fn print_plan(vault: &Vault, plan: &Plan) {
 fn decision(verdict: &RetentionDecision) -> (&'static str, String) {
     let join = |reasons: Vec<String>| reasons.join("; ");
     match &verdict.outcome {
-        Outcome::Keep(reasons) if reasons[..] == [KeepReason::EarlierPolicy] => {
+        retention::Outcome::Keep(reasons) if reasons[..] == [KeepReason::EarlierPolicy] => {
             ("keep", "the policy of another time zone, or an earlier policy, keeps it".to_owned())
         }
-        Outcome::Keep(reasons) => ("keep", join(reasons.iter().map(ToString::to_string).collect())),
-        Outcome::Forget(reasons) => {
+        retention::Outcome::Keep(reasons) => {
+            ("keep", join(reasons.iter().map(ToString::to_string).collect()))
+        }
+        retention::Outcome::Forget(reasons) => {
             ("forget", join(reasons.iter().map(ToString::to_string).collect()))
         }
     }
 }
 
-fn print_report(report: &PruneReport) {
-    if let (Some(skew), None) = (&report.skew, &report.stopped) {
-        errln!("Warning: {skew}; from 10 minutes on, nothing is deleted: set the clock");
-    }
-    if let Some(why) = &report.stopped {
-        outln!("Nothing was changed: {why}");
+fn print_report(report: &PruneReport, outcome: &Outcome) {
+    if report.stopped.is_some() {
         return;
+    }
+    if let Some(skew) = &report.skew {
+        let text = format!("{skew}; from 10 minutes on, nothing is deleted: set the clock");
+        outcome.add(Kind::PruneRemark, text);
     }
     outln!(
         "Removed {}, marked {} for deletion, deleted {} ({} never committed), freed {}",
@@ -306,10 +310,10 @@ fn print_report(report: &PruneReport) {
         text::bytes(report.freed_bytes),
     );
     for name in &report.damaged {
-        outln!("DAMAGED {name}; run `holdfast vault check`");
+        super::print_damage(format!("{name}; run `holdfast vault check`"), outcome);
     }
     for reason in &report.unsound_packs {
-        outln!("DAMAGED pack, so its log objects stay: {reason}");
+        super::print_damage(format!("pack, so its log objects stay: {reason}"), outcome);
     }
     if report.retained > 0 {
         outln!(
@@ -319,12 +323,13 @@ fn print_report(report: &PruneReport) {
     }
     if !report.spared.is_empty() {
         let numbers: Vec<String> = report.spared.iter().map(u64::to_string).collect();
-        errln!(
-            "Warning: an earlier prune has removed snapshots that this policy keeps: {}. Their \
+        let text = format!(
+            "an earlier prune has removed snapshots that this policy keeps: {}. Their \
              objects are not deleted yet. That is harmless if the policy was weaker then, or after \
-             backups in quick succession. Otherwise see SECURITY.md.",
+             backups in quick succession. Otherwise see SECURITY.md",
             numbers.join(", ")
         );
+        outcome.add(Kind::PruneRemark, text);
     }
     if report.hidden_bytes > 0 {
         outln!(

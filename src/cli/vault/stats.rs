@@ -2,9 +2,10 @@
 
 use crate::cli::access::VaultArguments;
 use crate::cli::contract::Output;
-use crate::cli::legacy::ExitCode;
+use crate::cli::document::Document;
 use crate::cli::table::Table;
 use clap::Args;
+use holdfast_policies::outcome::Outcome;
 use holdfast_restore::text;
 use holdfast_vault::stats::{Amount, Stats};
 use serde_json::{Value, json};
@@ -21,19 +22,17 @@ pub(crate) struct StatsArguments {
     output: Output,
 }
 
-pub(super) async fn stats(arguments: &StatsArguments) -> anyhow::Result<ExitCode> {
-    let vault = arguments
-        .vault
-        .resolve(crate::cli::legacy::outcome())?
-        .open(crate::cli::legacy::outcome())
-        .await?;
+pub(super) async fn stats(
+    arguments: &StatsArguments,
+    outcome: &Outcome,
+) -> anyhow::Result<Document> {
+    let vault = arguments.vault.resolve(outcome)?.open(outcome).await?;
     let (stats, packs_log) = (Stats::of(vault.chain()).await?, vault.head().packs_log);
     if arguments.output == Output::Json {
         let kinds = stats.kinds.iter().map(|(kind, amount)| (kind.id().into(), as_json(amount)));
         let kinds = Value::Object(kinds.collect());
         let all = json!({"kinds": kinds, "total": as_json(&stats.total()), "packs_log": packs_log});
-        crate::cli::legacy::set(all);
-        return Ok(ExitCode::SUCCESS);
+        return Ok(Document::object(all));
     }
     let header = &["kind", "objects", "size", "added in the last day"];
     let mut table = Table::new(header).with_numeric(&["objects", "size", "added in the last day"]);
@@ -46,7 +45,7 @@ pub(super) async fn stats(arguments: &StatsArguments) -> anyhow::Result<ExitCode
     if !packs_log && !vault.head().log_epochs().is_empty() {
         outln!("{}", super::PACK_ADVICE);
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(Document::none())
 }
 
 fn as_json(amount: &Amount) -> Value {

@@ -101,7 +101,8 @@ impl Rig {
         for member in &mut self.cluster.members[1..] {
             member.kill().await;
         }
-        assert!(self.site.back_up().await.err.contains("but it was not compared"));
+        let output = self.site.back_up_short("had no quorum").await;
+        assert!(output.err.contains("but it was not compared"));
         self.cluster.members[1..].iter_mut().for_each(Etcd::spawn);
         self.catch_up().await;
         self.newest_snapshot().await

@@ -87,7 +87,7 @@ async fn nothing_is_deleted_while_the_policy_of_a_node_cannot_be_read() {
     std::fs::remove_file(&path).unwrap();
     std::fs::write(&path, "no record").unwrap();
     assert_eq!(back_up(&sparing, 3).await, 4);
-    for line in ["status", "vault prune"] {
+    for line in ["status", "vault prune", "vault prune --dry-run"] {
         let output = on_vault(&site, line).await;
         let said = output.out + &output.err;
         assert!(!output.succeeded && said.contains("policy of a node is not known"), "{said}");

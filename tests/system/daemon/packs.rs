@@ -121,6 +121,7 @@ async fn a_vault_without_packs_changes_only_when_told_and_limits_its_window() {
     assert!(!check.succeeded && check.out.contains("holdfast vault pack"), "{}", check.out);
     let mut agent = Agent::start(&site, &[]);
     agent.until(ACTIVE, |active| active == 1.0).await;
+    site.back_up_short("keeps only 35 days").await;
     drop(agent);
     assert!(printed(&site, "status").await.contains("The revision log is not packed"));
     assert!(!on_vault(&site, "vault pack").await.succeeded, "there is no terminal to ask");

@@ -69,7 +69,7 @@ async fn prune(site: &Site, flags: &[&str]) -> CommandOutput {
 
 /// The warnings about the vault.
 fn warnings(output: &CommandOutput) -> String {
-    let is_about_vault = |line: &&str| line.starts_with("Warning: ") && !line.contains("chmod");
+    let is_about_vault = |line: &&str| line.starts_with("Note: ") && !line.contains("chmod");
     output.err.lines().filter(is_about_vault).collect()
 }
 

@@ -6,15 +6,17 @@ use super::{JobResult, RoundRequest, Worker};
 use crate::config::sandbox;
 use crate::daemon::cycle::{Ending, Job};
 use crate::etcd::contested::Side;
+use crate::failure;
 use crate::log::Role;
 use crate::report::alarm::{Alarm, AlarmId};
 use crate::report::health::keeps_schedule;
 use crate::report::metrics::{gauge, seconds};
 use crate::report::state::{RecordVerdict, SnapshotMark};
-use crate::snapshot::{MemberSnapshot, Round, RoundError, RoundReport};
+use crate::snapshot::{Cause, MemberSnapshot, Round, RoundError, RoundReport};
 use crate::stores::findings;
 use crate::vaults::damage::{self, DamagedObject};
 use holdfast_policies::health::{Check, Observation, Stamp, Subject};
+use holdfast_policies::outcome::Failure;
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::vault::Vault;
 use jiff::Timestamp;
@@ -38,7 +40,7 @@ impl Worker {
         };
         match report {
             Ok(mut report) => {
-                report.warnings.extend(unrecorded);
+                report.fall_short(Cause::Policy, unrecorded);
                 let why = "it was missing when a backup read it";
                 let lost = report.lost.iter().map(|id| DamagedObject::new(*id, why));
                 self.add_damage(lost);
@@ -103,7 +105,7 @@ impl Worker {
         let takes_over = takes_over && (lineage.is_none() || vault.head().lineage == lineage);
         // A stream that has waited may be older than a fallback chain.
         let is_confirmed = round.has_stored_confirmed.get() && keyless.waiting.is_none();
-        report.warnings.extend(context.config.window_problem(vault).map(str::to_owned));
+        report.fall_short(Cause::Policy, context.config.window_problem(vault));
         keyless.waiting = None;
         context.metrics.waiting.set(0.0);
         self.clear_unverified();
@@ -214,6 +216,7 @@ impl Worker {
     }
 
     fn round_failed(&mut self, error: &RoundError) -> JobResult {
+        self.round_failure = failure::of_round(error).unwrap_or(Failure::Other);
         let metrics = &self.context.metrics;
         let text = sandbox::explain(error.to_string());
         metrics.failures_in_a_row.set(metrics.failures_in_a_row.get().saturating_add(1));

@@ -14,7 +14,7 @@ use crate::node::control_plane::collect::{AGENT_UNIT, agent_setting, hook_paths}
 use crate::node::control_plane::files::{Files, Planned, absolute, private_file, resolve};
 use crate::node::control_plane::layout::{Layout, MANIFESTS};
 use crate::node::control_plane::unit::{OWN_UNITS, Unit, is_enabled, is_packaged};
-use crate::recover::machine::services::run;
+use crate::recover::machine::services::{run, run_accepting};
 use crate::recover::{RecoverError, cannot};
 
 /// Where the agent's configuration is, unless its unit says otherwise.
@@ -251,7 +251,8 @@ impl Agent {
     pub async fn back_up(&self, takes_over: bool) -> Result<(), RecoverError> {
         let own = own_binary()?.display().to_string();
         let once = [&own, "agent", "--config", &self.config, "--once", "--take-over"];
-        run(&once[..if takes_over { 6 } else { 5 }]).await.map(drop)
+        // With 3 the agent works, and `status` says what its snapshot lacks.
+        run_accepting(&[0, 3], &once[..if takes_over { 6 } else { 5 }], &[]).await.map(drop)
     }
 }
 

@@ -36,6 +36,15 @@ pub(crate) async fn run_with(
     words: &[&str],
     variables: &[(&str, &Path)],
 ) -> Result<String, RecoverError> {
+    run_accepting(&[0], words, variables).await
+}
+
+/// Runs a program that has done its work if it ends with one of these exit codes.
+pub(crate) async fn run_accepting(
+    codes: &[i32],
+    words: &[&str],
+    variables: &[(&str, &Path)],
+) -> Result<String, RecoverError> {
     let wrong = |said: String| {
         let command = shell_line(&Vec::from_iter(words.iter().map(|it| (*it).to_owned())));
         RecoverError::Program { command, said }
@@ -52,7 +61,7 @@ pub(crate) async fn run_with(
     let output = timeout(PROGRAM_LIMIT, command.kill_on_drop(true).output()).await;
     let output = output.map_err(|_| wrong("it does not end".to_owned()))?;
     let output = output.map_err(|error| wrong(error.to_string()))?;
-    if output.status.success() {
+    if output.status.code().is_some_and(|code| codes.contains(&code)) {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let said = String::from_utf8_lossy(&output.stderr);

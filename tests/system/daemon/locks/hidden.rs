@@ -167,12 +167,12 @@ async fn prune_hides_nothing_and_the_past_is_only_read() {
         let past = |line: &str| {
             site.on_vault(&[line.split(' ').collect(), vec!["--as-of", &before]].concat())
         };
-        for line in
-            ["get first", "ls", "snapshots", "drill", "vault keys", "vault prune --plan-only"]
-        {
+        for line in ["get first", "ls", "snapshots", "drill", "vault keys"] {
             site.succeed(&past(line)).await;
         }
-        for line in ["vault prune", "vault pin 2 --reason why", "vault rewrap"] {
+        for line in
+            ["vault prune", "vault prune --dry-run", "vault pin 2 --reason why", "vault rewrap"]
+        {
             assert!(site.refuse(&past(line)).await.contains("only read"), "{line}");
         }
         assert_eq!(s3.versions("backups").await, versions);
@@ -442,6 +442,9 @@ async fn older_copy_in_place_of_a_deleted_vault_does_not_hide_the_newer_backups(
     site.succeed(&site.on_vault(&["vault", "copy", "--to", &copy])).await;
     back_up(&site, &etcd, "later").await;
     delete_all(&s3).await;
+    let keys = site.keys().display().to_string();
+    let refusal = site.refuse(&["vault", "init", site.url(), "--keys", &keys]).await;
+    assert!(refusal.contains("there was a vault here before"), "{refusal}");
     heal(&site, &copy).await;
     assert_way_out(&site, "later").await;
 }
