@@ -162,6 +162,9 @@ class Site:
     def set_up(self):
         """Runs `holdfast setup` on each node, as the recovery sheet of the first one says."""
         self.first.put("/root/agent.env", STORE)
+        self.first.put("/root/expiring.env", f"{STORE}\nAWS_SESSION_TOKEN=short-lived\n")
+        self.first.succeed("holdfast setup s3://backups/prod --credentials expiring.env >said 2>&1 && false || test $? = 1")
+        self.first.succeed("grep 'WARNING.*will expire' said && test ! -e /etc/holdfast/encryption.yaml")
         self.first.succeed("holdfast setup s3://backups/prod --credentials agent.env")
         self.keys = self.sheet = self.first.succeed("cat holdfast-recovery.yaml") + "\n"
         further = re.search(r"(?m)^# +(holdfast setup .*)", self.keys)[1]
