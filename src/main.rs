@@ -10,9 +10,9 @@ mod cli;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 use holdfast_policies::outcome::Outcome;
-use std::process::ExitCode;
 
-fn main() -> ExitCode {
+#[expect(clippy::disallowed_types, reason = "it hands the exit code to the system")]
+fn main() -> std::process::ExitCode {
     // Must run before a secret is read. A container may refuse it; a restore still has to work
     // there.
     if let Err(error) = holdfast_vault::keys::forbid_core_dumps() {
@@ -28,11 +28,9 @@ fn main() -> ExitCode {
         return code.into();
     }
     let (arguments, contract) = cli::help::parse();
-    let outcome = Box::leak(Box::new(Outcome::new(contract.accepts_partial))); // legacy
-    cli::legacy::OUTCOME.get_or_init(|| outcome);
-    let outcome = cli::legacy::outcome();
-    match cli::dispatch(arguments, outcome) {
-        cli::Ended::Own(ended) => cli::finish(contract, outcome, ended).into(),
+    let outcome = Outcome::new(contract.accepts_partial);
+    match cli::dispatch(arguments, &outcome) {
+        cli::Ended::Own(ended) => cli::finish(contract, &outcome, ended).into(),
         cli::Ended::Tool(code) => code.into(),
     }
 }

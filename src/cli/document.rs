@@ -19,7 +19,6 @@ pub(super) enum Body {
     Streamed(Value, &'static str, Items),
     Plain(Value),
     None,
-    Legacy(u8),
 }
 
 impl Document {

@@ -14,7 +14,6 @@ use zeroize::{Zeroize, Zeroizing};
 pub(crate) fn finish(contract: Contract, outcome: &Outcome, ended: anyhow::Result<Document>) -> u8 {
     let Document { body, failure: error } =
         ended.unwrap_or_else(|error| Document::none().failed_with(Some(error)));
-    let (body, error) = super::legacy::convert(body, error, outcome);
     let (codes, kind) = (contract.role.codes(), error.as_ref().map(failure::kind_of));
     let code = outcome.exit_code(kind, codes);
     if code != 0 {
@@ -68,7 +67,6 @@ fn print_caveats(outcome: &Outcome, repeats: bool) -> bool {
     let new = outcome.show();
     let mut all = outcome.caveats();
     all.retain(|caveat| new.contains(caveat) || repeats && outcome.was_accepted(caveat));
-    all.sort_by_key(Caveat::weight);
     all.iter().for_each(|caveat| errln!("{}", caveat.line()));
     all.iter().any(|caveat| !caveat.is_note())
 }

@@ -40,7 +40,6 @@ mod input;
 mod intervals;
 mod join;
 mod kube;
-pub(crate) mod legacy;
 mod log;
 pub(crate) mod logging;
 mod ls;

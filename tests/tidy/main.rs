@@ -9,6 +9,7 @@
 mod documents;
 mod imports;
 mod layers;
+mod outcomes;
 mod semantics;
 mod source;
 mod version;

@@ -132,11 +132,6 @@ impl<T> Noted<T> {
         self.caveats.iter().find(|caveat| caveat.stops())
     }
 
-    /// TEMPORARY: drops the caveats. Delete with the last use.
-    pub fn legacy(self) -> T {
-        self.value
-    }
-
     pub(super) fn into_parts(self) -> (T, Vec<Caveat>) {
         (self.value, self.caveats)
     }

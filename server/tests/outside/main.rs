@@ -24,11 +24,5 @@ fn server_process_gets_its_arguments() {
     let arguments: Vec<String> = arguments.split('\u{1f}').map(str::to_owned).collect();
     let environment: Vec<(String, String)> = std::env::vars().collect();
     let code = holdfast_server::run::run(&arguments, &environment, Box::new(fake::FakeBoot));
-    std::process::exit(if code == std::process::ExitCode::SUCCESS {
-        0
-    } else if code == std::process::ExitCode::from(2) {
-        2
-    } else {
-        1
-    });
+    std::process::exit(code.into());
 }

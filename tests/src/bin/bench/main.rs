@@ -13,6 +13,8 @@
 //!
 //! `bench --holdfast PATH --only PART` repeats one part, and `--huge` adds the backups of 8 GB.
 
+#![expect(clippy::disallowed_types, reason = "it is a program of its own")]
+
 mod backup;
 mod changes;
 mod cluster;

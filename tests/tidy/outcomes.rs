@@ -1,0 +1,50 @@
+//! Only the outcome of a command prints its warnings and chooses its exit code.
+//!
+//! Clippy keeps `ExitCode` in `main`.
+
+use crate::none;
+use crate::source::{Source, sources};
+
+/// The crates whose code runs inside a command, and reports to its outcome.
+const IN_COMMANDS: [&str; 3] = ["", "restore", "kube"];
+
+/// The lines of product code in these crates that contain one of the words, in lower case.
+fn lines_with(words: &[&str], applies: impl Fn(&Source) -> bool) -> Vec<String> {
+    let mut found = Vec::new();
+    for source in sources().iter().filter(|source| !source.is_test && applies(source)) {
+        for (line, number) in source.product().lines().zip(1..) {
+            let code = line.trim().to_lowercase();
+            if !code.starts_with("//") && words.iter().any(|word| code.contains(word)) {
+                found.push(format!("{}:{number}: {}", source.name, line.trim()));
+            }
+        }
+    }
+    found
+}
+
+fn is_in_commands(source: &Source) -> bool {
+    IN_COMMANDS.contains(&&*source.krate)
+}
+
+#[test]
+fn a_warning_is_a_caveat() {
+    let labels = ["\"warning: ", " warning: {", "\\nwarning: ", "warn!("];
+    none("add a caveat to the outcome instead", &lines_with(&labels, is_in_commands));
+}
+
+#[test]
+fn a_failed_write_cannot_panic() {
+    let is_product = |source: &Source| source.name.split('/').any(|part| part == "src");
+    none("write through `cli::output`", &lines_with(&["println!(", "print!("], is_product));
+}
+
+#[test]
+fn a_command_has_one_outcome() {
+    let applies = |source: &Source| is_in_commands(source) && source.name != "src/main.rs";
+    none("a second outcome would lose its caveats", &lines_with(&["outcome::new("], applies));
+}
+
+#[test]
+fn a_command_does_not_copy_a_value_without_its_caveats() {
+    none("let the outcome take the value", &lines_with(&[".peek().clone()"], |_| true));
+}
