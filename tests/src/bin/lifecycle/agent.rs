@@ -49,8 +49,9 @@ impl Agent {
                 (format!("retention: {{daily: {count}}}\n"), format!(", timeZone: {}", zone.name))
             }
         };
+        let login = if site.has_login { ", user: root, passwordFile: password" } else { "" };
         let mut text = format!(
-            "etcd: {{endpoints: ['{endpoint}']}}\n\
+            "etcd: {{endpoints: ['{endpoint}']{login}}}\n\
              vault: {{url: {vault}, encryptionConfig: keys.yaml, replicas: [{replicas}]}}\n\
              revisionLog: {{recoveryPoint: 1s{window}}}\n\
              schedule: {{rounds: '0 0 1 1 *', retryAfter: 1s, longestRetry: 4s{zone}}}\n\
@@ -62,8 +63,8 @@ impl Agent {
         site.write(&self.config(), &text);
     }
 
-    fn command(&self, site: &Site, flags: &[&str]) -> Command {
-        let mut command = site.command(&self.config(), &[&["agent"], flags].concat());
+    fn command(&self, site: &Site, args: &[&str]) -> Command {
+        let mut command = site.command(&self.config(), args);
         command.env("HOLDFAST_TEST_TIMINGS", "short");
         if site.fakes_clock {
             site::fake_time(&mut command).env_remove("FAKETIME").env("FAKETIME_NO_CACHE", "1");
@@ -72,11 +73,13 @@ impl Agent {
         command
     }
 
-    /// `agent --once`, with further flags.
+    /// One backup, with further flags: `agent --once` on a first node, `backup` on a second.
     pub(crate) async fn once(&self, site: &Site, flags: &[&str]) -> Output {
-        let output = site::run(self.command(site, &[&["--once"], flags].concat())).await;
+        let args: &[&str] =
+            if self.name.ends_with('0') { &["agent", "--once"] } else { &["backup"] };
+        let output = site::run(self.command(site, &[args, flags].concat())).await;
         let result = if output.succeeded { "stored" } else { output.error() };
-        site.note(&format!("  {}: agent --once {}: {result}", self.name, flags.join(" ")));
+        site.note(&format!("  {}: {}: {result}", self.name, output.words.join(" ")));
         output
     }
 
@@ -90,7 +93,7 @@ impl Agent {
             return;
         }
         let log = std::fs::File::options().create(true).append(true).open(self.log_path(site));
-        let mut command = self.command(site, &[]);
+        let mut command = self.command(site, &["agent"]);
         command.stdout(Stdio::null()).stderr(log.expect("the folder is ours"));
         self.daemon = Some(command.spawn().expect("the binary starts"));
         eventually(async || {

@@ -4,7 +4,9 @@ use crate::causes::{self, Cause};
 use crate::failure::{Checked, fail};
 use crate::life::Life;
 use crate::restores::Choice;
+use crate::site::Output;
 use crate::status::Status;
+use crate::verdict::Owed;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -40,16 +42,27 @@ impl Life {
         if self.production.has_agent() {
             self.reach(Goal::Logged).await?;
         }
+        self.log_runs += usize::from(!self.is_logging);
         self.is_logging = self.production.has_agent();
         Ok(())
+    }
+
+    /// One backup. Only damage can make its snapshot fall short.
+    async fn once(&self, node: usize) -> Checked<Output> {
+        let output = self.production.agents[node].once(&self.site, &[]).await;
+        let owed = match output.has_result() {
+            true => Owed::unless(self.has_any(&[Cause::Loss, Cause::Diverged, Cause::LostFile])),
+            false => self.owed_by_backup(),
+        };
+        self.check_owed(&output, owed).map(|()| output)
     }
 
     /// `agent --once` stores the present state, if need be after a remedy.
     pub(crate) async fn back_up(&mut self, node: usize) -> Checked {
         let end = Instant::now() + self.deadline;
         loop {
-            let output = self.production.agents[node].once(&self.site, &[]).await;
-            if output.succeeded {
+            let output = self.once(node).await?;
+            if output.has_result() {
                 self.note_backup(node).await?;
                 break;
             }
@@ -71,8 +84,8 @@ impl Life {
 
     /// One `agent --once`, without a remedy. It may fail for a true cause.
     pub(crate) async fn try_backup(&mut self, node: usize) -> Checked<Option<Cause>> {
-        let output = self.production.agents[node].once(&self.site, &[]).await;
-        if output.succeeded {
+        let output = self.once(node).await?;
+        if output.has_result() {
             return self.note_backup(node).await.map(|()| None);
         }
         self.true_cause(output.error()).map(Some)
@@ -183,10 +196,13 @@ impl Life {
         let newest =
             async |status: &Status| self.try_out(&Choice::newest(0, &status.store(0))).await;
         let restored = self.while_unchanged(newest).await?;
-        if !restored.iter().any(|state| *state >= since && self.production.states.contains(state)) {
+        let is_present = |state: &usize| *state >= since && self.production.states.contains(state);
+        let Some(state) = restored.into_iter().find(is_present) else {
             return Ok(Some("the vault's newest state is not the present one"));
-        }
+        };
         self.is_known = true;
+        // A second cluster may displace it.
+        self.stored = self.rehearsal.is_none().then_some(state);
         Ok(None)
     }
 
@@ -208,7 +224,8 @@ impl Life {
     }
 
     /// Makes the agents, which must be stopped, accept the vault as it is.
-    pub(crate) fn forget_witnesses(&self) {
+    pub(crate) fn forget_witnesses(&mut self) {
+        self.stored = None;
         for agent in &self.production.agents {
             let _ = std::fs::remove_file(self.site.path(&format!("{}/agent.json", agent.name)));
         }
@@ -241,7 +258,7 @@ impl Life {
             }
             Cause::FailedDrill => drop(self.holdfast(&["drill"]).await),
             Cause::Archive | Cause::Loss => self.heal().await,
-            Cause::Diverged => {}
+            Cause::Diverged | Cause::Full | Cause::Users => {}
             Cause::Rotation | Cause::ForeignKeys | Cause::Disagreement | Cause::NoWriter => {}
             Cause::Gap | Cause::NewHistory | Cause::Wiped | Cause::LostFile | Cause::Outage => {}
         }

@@ -18,7 +18,7 @@ impl Life {
 
     pub(crate) async fn fill(&mut self, number: usize) -> Checked {
         self.settle().await?;
-        self.causes.insert(Cause::Gap);
+        self.causes.extend([Cause::Gap, Cause::Full]);
         self.production.fill(&mut self.model).await;
         if !number.is_multiple_of(2) {
             self.production.stop_agents().await;
@@ -33,6 +33,10 @@ impl Life {
     }
 
     pub(crate) async fn diverge(&mut self, number: usize) -> Checked {
+        // The code that adds members does not log in.
+        if self.model.states[self.production.state()].users.needs_login {
+            return Ok(());
+        }
         self.settle().await?;
         let ran = self.production.stop_agents().await;
         self.causes.insert(Cause::Diverged);

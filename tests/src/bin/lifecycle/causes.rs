@@ -8,7 +8,7 @@ pub(crate) enum Cause {
     Emptied,
     /// The agents' clock was set.
     Clock,
-    /// A replica that may have been behind became the vault.
+    /// The vault went back: an older copy, or a replica that may have been behind, took its place.
     Promotion,
     /// A drill failed on a lost object.
     FailedDrill,
@@ -34,6 +34,10 @@ pub(crate) enum Cause {
     Disagreement,
     /// A member has skipped a write.
     Diverged,
+    /// The database has filled its quota.
+    Full,
+    /// The users have changed.
+    Users,
     /// No agent ran for a while, as at the beginning of each sequence.
     NoWriter,
 }

@@ -4,12 +4,14 @@ use crate::agent::Agent;
 use crate::model::{Deletion, Model};
 use crate::site::Site;
 use crate::step::NODES;
+use crate::users::Users;
 use holdfast_api::client::Client;
 use holdfast_api::etcdserverpb::DeleteRangeRequest;
 use holdfast_api::mvccpb::KeyValue;
 use holdfast_tests::contents::{self, Contents};
 use holdfast_tests::etcd::{Etcd, Options};
 use holdfast_tests::objects::Object;
+use holdfast_tests::seed::ROOT;
 use holdfast_tests::workload::eventually;
 
 const QUOTA_BYTES: usize = 4 << 20;
@@ -22,7 +24,7 @@ const DELETED_KEYS: usize = 120;
 pub(crate) struct Cluster {
     pub(crate) agents: [Agent; NODES],
     pub(crate) etcd: Etcd,
-    client: Client,
+    pub(crate) client: Client,
     /// Its states since etcd was last started, oldest first.
     pub(crate) states: Vec<usize>,
     /// Its state when the last restore replaced it.
@@ -36,21 +38,24 @@ pub(crate) async fn start_member(version: &str, data_dir: &str) -> Etcd {
     start_with_quota(version, data_dir, QUOTA_BYTES).await
 }
 
-/// Starts a restored member with the quota that the restore has printed. That may only be a larger
-/// one after a warning.
+/// Starts a restored member with the quota of the start command that the restore has printed.
 pub(crate) async fn start_restored(version: &str, data_dir: &str, printed: &str) -> Etcd {
     let mut values = printed.rsplit("--quota-backend-bytes ");
     let quota = values.find_map(|rest| rest.split_whitespace().next()?.parse().ok());
-    let quota = quota.filter(|_| printed.contains("Above it etcd refuses writes"));
     start_with_quota(version, data_dir, quota.unwrap_or(QUOTA_BYTES)).await
 }
 
 async fn start_with_quota(version: &str, data_dir: &str, quota_bytes: usize) -> Etcd {
     let quota = format!("--quota-backend-bytes={quota_bytes}");
     // A member alone elects itself after this time.
-    let flags = [&quota, "--heartbeat-interval=20", "--election-timeout=200"];
+    let flags = [&quota, "--heartbeat-interval=20", "--election-timeout=200", "--bcrypt-cost=4"];
     Etcd::start_with(Options::new(version).with_flags(&flags).with_data_dir(data_dir.as_ref()))
         .await
+}
+
+/// A client that logs in if the member asks for it.
+pub(crate) fn client(etcd: &Etcd) -> Client {
+    etcd.client_as(ROOT.0, ROOT.1)
 }
 
 pub(crate) async fn read(client: &Client) -> Contents {
@@ -60,8 +65,9 @@ pub(crate) async fn read(client: &Client) -> Contents {
 impl Cluster {
     pub(crate) async fn new(name: &str, etcd: Etcd, site: &Site, model: &mut Model) -> Cluster {
         let agents = std::array::from_fn(|node| Agent::new(format!("{name}-{node}"), site));
-        let client = etcd.client();
-        let states = vec![model.add(None, read(&client).await, model.now_ms())];
+        let client = client(&etcd);
+        let users = Users::read(&client).await;
+        let states = vec![model.begin(read(&client).await, users, model.now_ms())];
         let cluster = Cluster { agents, etcd, client, states, before_restore: None, copy: None };
         cluster.configure(site);
         cluster
@@ -103,9 +109,9 @@ impl Cluster {
         let from_ms = model.now_ms();
         model.end(self.state());
         self.etcd.boot().await;
-        self.client = self.etcd.client();
+        self.client = client(&self.etcd);
         let found = read(&self.client).await;
-        self.states = vec![model.add(None, found.clone(), from_ms)];
+        self.states = vec![model.begin(found.clone(), Users::read(&self.client).await, from_ms)];
         found
     }
 
@@ -142,7 +148,7 @@ impl Cluster {
         let objects = keys.iter().map(|key| Object { key: key.clone(), value: value.to_vec() });
         let written = contents::put(&self.client, objects, keys.len()).await;
         written.unwrap_or_else(|error| panic!("the source refuses a write: {error}"));
-        self.states.push(model.add(Some(self.state()), next, from_ms));
+        self.states.push(model.add(self.state(), next, from_ms));
     }
 
     /// Small writes. They create some keys and change others.
@@ -167,14 +173,14 @@ impl Cluster {
 
     /// Overwrites one key until etcd has the alarm NOSPACE. It may apply the write that it refuses.
     pub(crate) async fn fill(&mut self, model: &mut Model) {
-        while self.etcd.status().await.errors.is_empty() {
+        while eventually(async || self.client.members()[0].status().await).await.errors.is_empty() {
             let (from_ms, word) = (model.now_ms(), format!("{:08}", model.states.len()));
             let value = word.repeat(LARGE_VALUE_BYTES / word.len()).into();
             let object = Object { key: "/registry/configmaps/default/c0".to_owned(), value };
             drop(contents::put(&self.client, std::iter::once(object), 1).await);
             let found = read(&self.client).await;
             if found.revision > model.revision(self.state()) {
-                self.states.push(model.add(Some(self.state()), found, from_ms));
+                self.states.push(model.add(self.state(), found, from_ms));
             }
         }
     }
@@ -199,7 +205,7 @@ impl Cluster {
         let mut next = model.states[before].contents.clone();
         next.revision += 1;
         keys.iter().for_each(|key| drop(next.records.remove(key.as_bytes())));
-        self.states.push(model.add(Some(before), next, from_ms));
+        self.states.push(model.add(before, next, from_ms));
         Deletion { key: keys[0].clone(), before, is_logged: false }
     }
 

@@ -6,6 +6,7 @@ use crate::life::Life;
 use crate::restores::{Choice, Kind};
 use crate::site;
 use crate::status::Status;
+use crate::verdict::Owed;
 
 impl Life {
     pub(crate) async fn wipe(&mut self, number: usize) -> Checked {
@@ -50,9 +51,7 @@ impl Life {
                 self.note_new_history();
                 self.production.copy = None;
                 let output = self.production.agents[0].once(&self.site, &["--take-over"]).await;
-                if !output.succeeded {
-                    return fail("--take-over fails", output.text);
-                }
+                self.check_owed(&output, Owed::Success)?;
             }
         }
         self.production.before_restore = None;
@@ -66,7 +65,7 @@ impl Life {
                 continue;
             }
             let output = agent.once(&self.site, &[]).await;
-            if output.succeeded {
+            if output.has_result() {
                 return fail(RULE, output.text);
             }
             self.true_cause(output.error())?;

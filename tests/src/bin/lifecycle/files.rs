@@ -58,7 +58,7 @@ impl Life {
         std::fs::remove_file(self.site.path(&path)).expect("it exists");
         self.causes.insert(Cause::LostFile);
         let output = self.production.agents[node].once(&self.site, &[]).await;
-        if output.succeeded && !output.text.contains("ca.key is gone") {
+        if output.has_result() && !output.text.contains("ca.key is gone") {
             return fail("a lost file is not reported", output.text);
         }
         if self.stored_file(&path).await.is_none() {

@@ -5,6 +5,7 @@ use crate::causes::{self, Cause};
 use crate::failure::{Checked, fail};
 use crate::life::Life;
 use crate::site::FOREIGN_KEY;
+use crate::verdict::Owed;
 use std::time::{Duration, Instant};
 
 /// How often the operator asks whether the replica still needs an old key.
@@ -24,6 +25,9 @@ impl Life {
         if output.succeeded || lacks_segment || !self.still_lists(*newest).await {
             return Ok(());
         }
+        if output.has_result() {
+            return self.check_owed(&output, Owed::unless(self.has(Cause::Diverged)));
+        }
         fail(RULE, output.text)
     }
 
@@ -38,6 +42,7 @@ impl Life {
         self.succeed(&["vault", "rewrap"]).await?;
         for _ in 0..if self.production.has_agent() { KEY_QUESTIONS } else { 1 } {
             let keys = self.holdfast(&["vault", "keys"]).await;
+            self.check_owed(&keys, Owed::unless(self.has_any(&[Cause::Loss, Cause::Promotion])))?;
             if keys.succeeded && !keys.out.contains("still needed") {
                 self.remove_old_keys(false).await;
                 break;

@@ -8,12 +8,15 @@ use crate::policy::{Promised, Window};
 use crate::site::{self, Output, Site};
 use crate::status::Status;
 use crate::step::{self, Action, Step};
+use crate::verdict::Owed;
 use futures::FutureExt;
 use holdfast_peers::BUNDLED;
 use holdfast_tests::objects::Random;
+use holdfast_tests::seed::ROOT;
 use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
 pub(crate) struct Life {
@@ -28,6 +31,12 @@ pub(crate) struct Life {
     pub(crate) causes: BTreeSet<Cause>,
     /// Whether production's log was running after the last step, and nothing has disturbed it.
     pub(crate) is_logging: bool,
+    /// How often the log has begun to run.
+    pub(crate) log_runs: usize,
+    /// The newest state that the vault has had. `None` after a loss that leaves no trace.
+    pub(crate) stored: Option<usize>,
+    /// Whether a snapshot was taken since the users last changed.
+    pub(crate) has_stored_users: bool,
     /// Whether the vault has held a state of production since its history last changed.
     pub(crate) is_known: bool,
     /// The index of the first state after that change.
@@ -82,6 +91,10 @@ impl Life {
         if has(Action::EditFile) || has(Action::LoseFile) {
             site.install_nodes();
         }
+        if has(Action::Users) {
+            site.has_login = true;
+            site.write("password", ROOT.1);
+        }
         let version = if seed.is_multiple_of(2) { BUNDLED } else { "3.6" };
         site.note(&format!("seed {seed}, etcd {version}"));
         let mut model = Model::default();
@@ -94,6 +107,9 @@ impl Life {
             promised: Promised::default(),
             causes: BTreeSet::from([Cause::NoWriter]),
             is_logging: false,
+            log_runs: 0,
+            stored: None,
+            has_stored_users: true,
             is_known: false,
             history_began: 0,
             is_contested: false,
@@ -124,6 +140,8 @@ impl Life {
             // The same choice if other steps are dropped.
             let name = (step.action as u64) << 48 | (step.number as u64) << 32;
             self.check_promises(Random::new(seed ^ name)).await?;
+            // This one is further from the step's last write.
+            self.note_moment();
         }
         self.site.note("the end: all must become well");
         self.recover().await?;
@@ -145,14 +163,20 @@ impl Life {
         }
     }
 
-    fn note_moment(&mut self) {
-        let state = self.production.state();
-        if self.is_clock_right {
-            let logged = self.is_logging.then_some(state);
-            let time_ms = self.model.now_ms();
-            self.model.moments.push(Moment { time_ms, logged });
-            self.promised.logged.extend(logged.map(|state| (time_ms, self.model.revision(state))));
+    /// Notes the present as a time to ask for, unless the agents' clock is wrong.
+    pub(crate) fn note_moment(&mut self) -> Option<Moment> {
+        let moment = self.is_clock_right.then(|| Moment {
+            time_ms: self.model.now_ms(),
+            state: self.production.state(),
+            history: self.history_began,
+            stored: self.stored,
+            log_run: self.is_logging.then_some(self.log_runs),
+        })?;
+        self.model.moments.push(moment);
+        if self.is_logging {
+            self.promised.logged.push((moment.time_ms, self.model.revision(moment.state)));
         }
+        Some(moment)
     }
 
     pub(crate) fn clusters(&self) -> impl Iterator<Item = &Cluster> {
@@ -163,9 +187,17 @@ impl Life {
         self.causes.contains(&cause)
     }
 
-    /// Runs the binary on production's first node.
+    pub(crate) fn has_any(&self, causes: &[Cause]) -> bool {
+        causes.iter().any(|cause| self.has(*cause))
+    }
+
+    /// The binary on production's first node.
+    pub(crate) fn command(&self, args: &[&str]) -> Command {
+        self.site.command(&self.production.agents[0].config(), args)
+    }
+
     pub(crate) async fn holdfast(&self, args: &[&str]) -> Output {
-        site::run(self.site.command(&self.production.agents[0].config(), args)).await
+        site::run(self.command(args)).await
     }
 
     /// Runs a command that may fail only after the loss of an object.
@@ -173,10 +205,8 @@ impl Life {
         let output = self.holdfast(args).await;
         let result = if output.succeeded { "done" } else { output.error() };
         self.site.note(&format!("  {}: {result}", args.join(" ")));
-        if !output.succeeded && !self.has(Cause::Loss) {
-            return fail("a command fails without a cause", output.text);
-        }
-        Ok(output.succeeded)
+        self.check_owed(&output, Owed::unless(self.has(Cause::Loss)))?;
+        Ok(output.has_result())
     }
 
     pub(crate) async fn status(&self) -> Status {

@@ -4,7 +4,8 @@ use crate::causes::Cause;
 use crate::failure::Checked;
 use crate::life::Life;
 use crate::policy::{Promised, Window};
-use crate::restores::Kind;
+use crate::reads::Way;
+use crate::restores::{Choice, Kind, Point};
 use crate::site;
 use crate::status::Status;
 use std::collections::BTreeMap;
@@ -16,9 +17,11 @@ const VITAL_KINDS: [&str; 6] = ["vault", "commit", "ledger", "page", "keys", "ke
 const LARGE_KINDS: [&str; 4] = ["seg", "pack", "log", "body"];
 
 /// What has just happened to a store.
-#[derive(Clone, Copy, Default)]
-struct Damage {
+#[derive(Clone, Copy)]
+pub(crate) struct Damage {
     store: usize,
+    /// How the operator first asks for the newest state.
+    way: Way,
     /// An epoch of the log has lost its last object, which no listing shows.
     ends_log: bool,
     /// Data may be lost together with the commits that name it. Then it is enough that `status`
@@ -74,8 +77,58 @@ impl Life {
         if is_hole && self.site.window == Window::DAY && !self.has_pruned {
             self.holes.push(lost.clone());
         }
-        self.check_damage(Damage { store, ends_log: kind == "log" && !is_hole, is_wide: false })
-            .await
+        let (ends_log, way) = (kind == "log" && !is_hole, Way::any(self.model.states.len()));
+        self.check_damage(Damage { store, way, ends_log, is_wide: false }).await
+    }
+
+    /// The vault's objects of one kind.
+    pub(crate) fn objects_of_kind(&self, kind: &str) -> Vec<PathBuf> {
+        let folder = self.site.folder_of(0).expect("there is a vault");
+        objects(&folder).into_iter().filter(|object| kind_of(&folder, object) == kind).collect()
+    }
+
+    /// Removes segments, packs or log objects from the vault.
+    pub(crate) fn remove_data(&mut self, lost: &[PathBuf], way: Way) -> Damage {
+        let mut ends_log = false;
+        let log = self.objects_of_kind("log");
+        for object in lost {
+            let _ = std::fs::remove_file(object);
+            self.site.note(&format!("  removed {}", object.display()));
+            ends_log |= log.contains(object) && !is_followed(object, &log);
+        }
+        self.causes.insert(Cause::Loss);
+        Damage { store: 0, way, ends_log, is_wide: false }
+    }
+
+    /// Pins a snapshot, takes a later one, and loses the segments of the pinned one. Then the
+    /// operator repairs the vault, and removes the pin.
+    pub(crate) async fn lose_pinned(&mut self) -> Checked {
+        self.end_rehearsal();
+        let ran = self.production.stop_agents().await;
+        self.is_logging = false;
+        self.back_up(0).await?;
+        let Some((number, revision)) = self.snapshots(0).await?.into_iter().max() else {
+            return Ok(());
+        };
+        let (pinned, segments) = (number.to_string(), self.objects_of_kind("seg"));
+        let is_pinned = self.succeed(&["vault", "pin", &pinned, "--reason=a test"]).await?;
+        // A snapshot of a compacted database shares little with the one before.
+        self.production.write(&mut self.model, 17).await;
+        self.compact(0).await;
+        self.back_up(0).await?;
+        let damage = self.remove_data(&segments, Way::Restore);
+        self.check_vault(0).await?;
+        let point = Point::Snapshot { number, revision };
+        let export = self.export(&Choice { store: 0, point, is_promised: false }).await?;
+        if is_pinned && export.is_none() {
+            let status = self.holdfast(&["status"]).await;
+            self.check_success(&status, "a pinned snapshot is lost", &format!("number {number}"))?;
+        }
+        self.check_damage(damage).await?;
+        self.heal().await;
+        self.succeed(&["vault", "unpin", &pinned]).await?;
+        self.start_agents(&ran).await;
+        Ok(())
     }
 
     /// Removes one object of any kind: three times in four from the vault, else from the replica.
@@ -113,7 +166,8 @@ impl Life {
             ends_log |= kind == "log" && !is_followed(object, &all);
             vital.extend(VITAL_KINDS.contains(&&*kind).then_some((object, bytes)));
         }
-        self.check_damage(Damage { store, ends_log, is_wide: lost.len() > 1 }).await?;
+        let way = Way::any(self.model.states.len());
+        self.check_damage(Damage { store, way, ends_log, is_wide: lost.len() > 1 }).await?;
         for _ in 0..2 {
             self.production.write(&mut self.model, 1).await;
             self.try_backup(0).await?;
@@ -136,12 +190,13 @@ impl Life {
         Ok(())
     }
 
-    /// A lost commit's number was used again. As the manual says, the agents forget the old chain
-    /// and the replica is copied anew.
-    async fn accept_fork(&mut self) -> Checked {
+    /// The vault goes on without commits that it once had. As the manual says, the agents forget
+    /// the old chain and the replica is copied anew.
+    pub(crate) async fn accept_fork(&mut self) -> Checked {
         self.site.note("  the chain goes on without its lost commit");
         let ran = self.production.stop_agents().await;
         self.forget_witnesses();
+        self.note_prune();
         self.promised = Promised { has_had_retention: true, ..Promised::default() };
         if let Some(replica) = self.site.folder_of(1) {
             site::remove(replica);
@@ -163,19 +218,26 @@ impl Life {
         self.site.note(&format!("  archived {}", object.display()));
         buckets.state().archived.insert(object);
         self.causes.insert(Cause::Archive);
-        self.check_damage(Damage::default()).await?;
+        let way = Way::any(number);
+        self.check_damage(Damage { store: 0, way, ends_log: false, is_wide: false }).await?;
         self.production.write(&mut self.model, 1).await;
         self.back_up_despite_archive().await
     }
 
     /// Checks a store before any remedy.
-    async fn check_damage(&mut self, Damage { store, ends_log, is_wide }: Damage) -> Checked {
+    pub(crate) async fn check_damage(&mut self, damage: Damage) -> Checked {
+        let Damage { store, way, ends_log, is_wide } = damage;
         self.causes.insert(Cause::Loss);
         self.is_logging = false;
+        if store == 0 && (ends_log || is_wide) {
+            self.stored = None;
+        }
+        // To the vault, objects that were deleted by age may look like a prune.
+        self.has_pruned |= is_wide;
         let try_out = async |life: &Life, kind: Kind, status: &Status| {
-            let mut choice = life.choose(store, kind, life.model.states.len()).await;
+            let mut choice = life.choose(status, store, kind, life.model.states.len()).await?;
             choice.is_promised &= status.is_ok || !is_wide;
-            life.try_out(&choice).await.map(drop)
+            life.ask(way, &choice).await
         };
         self.while_unchanged(async |status| {
             try_out(self, Kind::Newest, status).await?;

@@ -7,6 +7,7 @@
 //! 3. Backups go on, or an alarm names a true cause and a remedy that works ([`backups`]).
 //! 4. A backup that succeeded opens with the present key file alone ([`keys`]).
 //! 5. Each state that the policy promises is restorable or alarmed ([`nodes`]).
+//! 6. Exit code 0 means the state that was asked for, and a sound vault gives 0 ([`verdict`]).
 //!
 //! Without libfaketime it leaves out the steps of the clock, says so and exits with 77.
 
@@ -19,8 +20,10 @@ mod care;
 mod causes;
 mod cluster;
 mod emptied;
+mod expected;
 mod failure;
 mod files;
+mod gaps;
 mod keys;
 mod life;
 mod losses;
@@ -29,10 +32,14 @@ mod nodes;
 mod operations;
 mod policy;
 mod promises;
+mod reads;
 mod restores;
+mod rollback;
 mod site;
 mod status;
 mod step;
+mod users;
+mod verdict;
 
 use clap::Parser;
 use failure::Failure;

@@ -1,11 +1,13 @@
 //! The model: every state that any cluster of a sequence has had, and when.
 
+use crate::users::Users;
 use holdfast_tests::contents::Contents;
 use std::time::{Duration, SystemTime};
 
 /// What one cluster served for some time.
 pub(crate) struct State {
     pub(crate) contents: Contents,
+    pub(crate) users: Users,
     /// From before the request that made it.
     pub(crate) from_ms: i64,
     /// Until after the request that ended it.
@@ -16,8 +18,14 @@ pub(crate) struct State {
 #[derive(Clone, Copy)]
 pub(crate) struct Moment {
     pub(crate) time_ms: i64,
-    /// Production's state, if the log had it by then.
-    pub(crate) logged: Option<usize>,
+    /// Production's state.
+    pub(crate) state: usize,
+    /// The first state of production's history.
+    pub(crate) history: usize,
+    /// The newest state that the vault was known to have.
+    pub(crate) stored: Option<usize>,
+    /// Set if the log had the state. Between moments with the same number it had no interruption.
+    pub(crate) log_run: Option<usize>,
 }
 
 /// The last large deletion.
@@ -42,13 +50,16 @@ pub(crate) struct Model {
 }
 
 impl Model {
-    /// Adds a state that follows `before`.
-    pub(crate) fn add(&mut self, before: Option<usize>, contents: Contents, from_ms: i64) -> usize {
-        if let Some(before) = before {
-            self.end(before);
-        }
-        self.states.push(State { contents, from_ms, until_ms: i64::MAX });
+    /// Adds the first state of a member that has just started.
+    pub(crate) fn begin(&mut self, contents: Contents, users: Users, from_ms: i64) -> usize {
+        self.states.push(State { contents, users, from_ms, until_ms: i64::MAX });
         self.states.len() - 1
+    }
+
+    /// Adds a state that follows `before`, and has its users.
+    pub(crate) fn add(&mut self, before: usize, contents: Contents, from_ms: i64) -> usize {
+        self.end(before);
+        self.begin(contents, self.states[before].users.clone(), from_ms)
     }
 
     /// Notes that a state is no longer served.
@@ -70,6 +81,12 @@ impl Model {
 
     pub(crate) fn revision(&self, state: usize) -> i64 {
         self.states[state].contents.revision
+    }
+
+    /// Names states for the journal.
+    pub(crate) fn describe(&self, states: &[usize]) -> String {
+        let name = |state: &usize| format!("revision {} (state {state})", self.revision(*state));
+        states.iter().map(name).collect::<Vec<_>>().join(" or ")
     }
 
     /// How `found` differs from the state that is most like it.

@@ -83,10 +83,7 @@ impl Life {
         }
         self.promised.keep_last(count);
         self.promised.logged.clear();
-        if !output.succeeded {
-            self.true_cause(output.error())?;
-        }
-        Ok(())
+        self.check_prune(&output)
     }
 
     /// The time of each snapshot by its number, as a machine with only the key file finds it.
@@ -105,7 +102,10 @@ impl Life {
             if shortfall == Shortfall::default() {
                 break;
             }
-            if let Some(alarm) = self.alarm_of_loss(&status).await {
+            // A hole in the window must change the exit code. An archived object is not lost.
+            let is_hidden =
+                status.is_ok && !shortfall.revisions.is_empty() && !self.site.has_archived();
+            if let Some(alarm) = self.alarm_of_loss(&status).await.filter(|_| !is_hidden) {
                 self.site.note(&format!("  {shortfall:?} is alarmed: {alarm}"));
                 // What is archived must return with its objects.
                 if !self.site.has_archived() {
@@ -115,6 +115,7 @@ impl Life {
             }
             if look == LOOKS {
                 let rule = match shortfall.snapshots.is_empty() {
+                    _ if is_hidden => "`status` exits with 0, but the promised window has a hole",
                     true => "a revision of the window is gone without an alarm",
                     false => "a snapshot that a policy keeps is gone without an alarm",
                 };
@@ -154,7 +155,7 @@ impl Life {
         (shortfall, status)
     }
 
-    /// A message that blames a store, if a store is to blame. A loss of older states changes no
+    /// A message that blames a store, if a store is to blame. A lost older snapshot changes no
     /// exit code, so the notes of `status` count too.
     async fn alarm_of_loss(&self, status: &Status) -> Option<String> {
         let mut messages = [&status.problems[..], &status.notes].concat();

@@ -5,11 +5,13 @@ use crate::causes::Cause;
 use crate::cluster::{self, Cluster};
 use crate::failure::{Checked, fail};
 use crate::life::Life;
+use crate::model::Deletion;
 use crate::policy::{Policy, Promised};
 use crate::restores::{Choice, Kind, NEVER_HAD, PEER_URL};
-use crate::site;
+use crate::site::{self, Output};
 use crate::status::Status;
 use crate::step::{Action, NODES, Step};
+use crate::verdict::Owed;
 use std::process::Command;
 use std::time::Duration;
 
@@ -21,19 +23,9 @@ impl Life {
         let (node, production, model) = (number % NODES, &mut self.production, &mut self.model);
         match action {
             Action::Write => production.write(model, number).await,
-            Action::Churn => {
-                self.causes.insert(Cause::Gap);
-                production.churn(model).await;
-            }
-            Action::Delete => {
-                let mut deletion = production.delete_much(model).await;
-                deletion.is_logged = self.is_logging;
-                model.deletion = Some(deletion);
-            }
-            Action::Compact => {
-                self.causes.insert(Cause::Gap);
-                production.compact(model, number).await;
-            }
+            Action::Churn => self.churn().await,
+            Action::Delete => self.delete_much().await,
+            Action::Compact => self.compact(number).await,
             Action::Start => production.agents[node].start(&self.site).await,
             Action::Stop => drop(production.stop_agents().await),
             Action::Kill => {
@@ -79,8 +71,29 @@ impl Life {
             Action::LoseAny => self.lose_any(number).await?,
             Action::Fill => self.fill(number).await?,
             Action::Diverge => self.diverge(number).await?,
+            Action::Users => self.change_users(number).await?,
+            Action::Gap => self.leave_gap(number).await?,
+            Action::Hole => self.leave_hole(number).await?,
+            Action::RollBack => self.roll_back(number).await?,
+            Action::LosePinned => self.lose_pinned().await?,
         }
         Ok(())
+    }
+
+    async fn churn(&mut self) {
+        self.causes.insert(Cause::Gap);
+        self.production.churn(&mut self.model).await;
+    }
+
+    async fn delete_much(&mut self) {
+        let deletion = self.production.delete_much(&mut self.model).await;
+        self.model.deletion = Some(Deletion { is_logged: self.is_logging, ..deletion });
+    }
+
+    /// Compacts all but so many revisions.
+    pub(crate) async fn compact(&mut self, kept: usize) {
+        self.causes.insert(Cause::Gap);
+        self.production.compact(&self.model, kept).await;
     }
 
     pub(crate) async fn start_agents(&mut self, nodes: &[usize]) {
@@ -107,14 +120,16 @@ impl Life {
     /// Restores in place of production. Its agents keep running.
     pub(crate) async fn replace(&mut self, kind: Kind, number: usize) -> Checked {
         // This also shows that the member will accept a write.
-        let trial = async |_: &Status| self.try_out(&self.choose(0, kind, number).await).await;
+        let trial = async |status: &Status| {
+            self.try_out(&self.choose(status, 0, kind, number).await?).await
+        };
         if self.while_unchanged(trial).await?.is_empty() {
             return Ok(());
         }
         self.kill_etcd().await;
         let (data_dir, peer_url) = (self.production.data_dir(), self.production.etcd.peer_url());
-        let restore = async |_: &Status| {
-            let choice = self.choose(0, kind, number).await;
+        let restore = async |status: &Status| {
+            let choice = self.choose(status, 0, kind, number).await?;
             self.restore(&choice, &data_dir, &peer_url, number.is_multiple_of(2)).await
         };
         if self.while_unchanged(restore).await?.is_some() {
@@ -140,11 +155,14 @@ impl Life {
     async fn undo(&mut self) -> Checked {
         let Some(before) = self.production.before_restore.take() else { return Ok(()) };
         self.kill_etcd().await;
-        let output = self.holdfast(&["undo", "--data-dir", &self.production.data_dir()]).await;
+        let data_dir = self.production.data_dir();
+        let command =
+            |more: &[&str]| self.command(&[&["undo", "--data-dir", &data_dir], more].concat());
+        let output = self.change(command, &data_dir, Owed::Result).await?;
         self.note_new_history();
-        let found = self.production.boot(&mut self.model).await;
-        if !output.succeeded || found != self.model.states[before].contents {
-            return fail("undo does not bring the cluster back", output.text);
+        if self.production.boot(&mut self.model).await != self.model.states[before].contents {
+            let text = output.map(|output| output.text).unwrap_or_default();
+            return fail("undo does not bring the cluster back", text);
         }
         Ok(())
     }
@@ -184,7 +202,7 @@ impl Life {
         self.end_rehearsal();
         let name = format!("rehearsal{}", self.model.states.len());
         let data_dir = self.site.path(&name);
-        let choice = self.choose(0, Kind::any(number / 2), number).await;
+        let choice = self.choose(&self.status().await, 0, Kind::any(number / 2), number).await?;
         // The other checks judge the promise, at a time when they can repeat the restore.
         let choice = Choice { is_promised: false, ..choice };
         if self.restore(&choice, &data_dir, PEER_URL, number.is_multiple_of(2)).await?.is_none() {
@@ -195,6 +213,7 @@ impl Life {
         rehearsal.write(&mut self.model, 1 + number % 5).await;
         rehearsal.agents[0].start(&self.site).await;
         self.rehearsal = Some(rehearsal);
+        self.stored = None;
         self.causes.extend([Cause::Rival, Cause::NewHistory]);
         self.is_contested = !self.is_known;
         // While production has no agent, the rehearsal's history may become the newest.
@@ -215,9 +234,7 @@ impl Life {
         self.note_new_history();
         self.is_logging = false;
         let output = self.production.agents[0].once(&self.site, &["--take-over"]).await;
-        if !output.succeeded {
-            return fail("--take-over fails", output.text);
-        }
+        self.check_owed(&output, Owed::Success)?;
         // The one command must be enough, if an agent goes on writing the history.
         self.is_contested = !self.production.has_agent();
         self.await_backups().await?;
@@ -237,11 +254,18 @@ impl Life {
         for line in [&["vault", "pack"][..], &["vault", "prune", "--keep-last=1", "--grace=0s"]] {
             let output = self.holdfast(line).await;
             self.site.note(&format!("  {}", output.out.lines().last().unwrap_or_default()));
-            if !output.succeeded {
-                self.true_cause(output.error())?;
-            }
+            self.check_prune(&output)?;
         }
         Ok(())
+    }
+
+    /// Packing and pruning need a true cause for any exit code but 0.
+    pub(crate) fn check_prune(&self, output: &Output) -> Checked {
+        if output.succeeded {
+            return Ok(());
+        }
+        self.check_owed(output, self.owed_by_backup())?;
+        self.true_cause(output.error()).map(drop)
     }
 
     async fn promote(&mut self) -> Checked {
@@ -254,6 +278,7 @@ impl Life {
         let emptied = self.site.stores.remove(0);
         site::remove(&folder);
         self.site.unarchive();
+        self.stored = None;
         self.holes.retain(|hole| !hole.starts_with(&folder));
         self.promised = Promised { has_had_retention: true, ..Promised::default() };
         // The vault knows a node's old list of replicas until that node runs again.

@@ -4,9 +4,11 @@ use crate::causes::Cause;
 use crate::cluster::Cluster;
 use crate::failure::{Checked, fail};
 use crate::life::Life;
-use crate::restores::{Choice, Kind, NEVER_HAD, NO_WRITE};
+use crate::reads::Way;
+use crate::restores::{Choice, Kind, NEVER_HAD, NO_WRITE, Point};
 use crate::status::Status;
 use crate::step::below;
+use crate::verdict::Owed;
 use holdfast_tests::objects::Random;
 use holdfast_tests::recorder;
 use serde_json::Value;
@@ -16,16 +18,23 @@ use std::path::{Path, PathBuf};
 const ATTEMPTS: usize = 5;
 
 impl Life {
-    /// Restores some state of some store, and compares `vault check` with what was lost.
+    /// Asks for some state of some store, and compares `vault check` with what was lost.
     pub(crate) async fn check_promises(&self, mut random: Random) -> Checked {
         let store = usize::from(random.below(4) == 0).min(self.site.stores.len() - 1);
         let (kind, number) = (Kind::any(below(&mut random, 7)), below(&mut random, 1 << 20));
+        let way = Way::any(below(&mut random, 6));
         self.while_unchanged(async |status| {
             status.problems.iter().try_for_each(|problem| self.true_cause(problem).map(drop))?;
+            if !status.is_ok && status.problems.is_empty() {
+                return fail(
+                    "`status` does not exit with 0, but names no problem",
+                    format!("{status:?}"),
+                );
+            }
             if status.is_ok && status.store(0).revision.is_none() {
                 return fail("status is ok, but names nothing to restore", format!("{status:?}"));
             }
-            self.try_out(&self.choose(store, kind, number).await).await?;
+            self.ask(way, &self.choose(status, store, kind, number).await?).await?;
             self.check_vault(store).await
         })
         .await
@@ -39,7 +48,7 @@ impl Life {
         for _ in 1..ATTEMPTS {
             let before = self.status().await;
             match check(&before).await {
-                Err(failure) if [NEVER_HAD, NO_WRITE].contains(&failure.rule) => {
+                Err(failure) if [NEVER_HAD, NO_WRITE].contains(&&*failure.rule) => {
                     return Err(failure);
                 }
                 Err(failure) if self.status().await != before => {
@@ -66,9 +75,7 @@ impl Life {
         let from = &self.site.stores[store];
         let folder = self.site.folder_of(store).expect("the store exists");
         let output = self.holdfast(&["vault", "check", "--from", from]).await;
-        if !self.has(Cause::Loss) && !output.succeeded {
-            return fail("vault check fails without a cause", output.text);
-        }
+        self.check_owed(&output, Owed::unless(self.has(Cause::Loss)))?;
         if !self.has(Cause::Loss) || !output.succeeded {
             return Ok(());
         }
@@ -79,19 +86,12 @@ impl Life {
             if self.is_packed(&folder, hole).await {
                 continue;
             }
-            let detail = format!("{} is lost\n{}", hole.display(), output.text);
-            return fail("vault check passes with a hole in the log", detail);
+            self.check_success(&output, "the log has a hole", &hole.display().to_string())?;
         }
-        for (number, _) in self.snapshots(store).await {
-            let (snapshot, file) = (format!("--snapshot={number}"), self.site.path("export.db"));
-            let args = ["vault", "export", &snapshot, "--from", from, "--to", &file];
-            let export = self.holdfast(&args).await;
-            let _ = std::fs::remove_file(file);
-            if !export.succeeded {
-                return fail(
-                    "vault check passes with a broken snapshot",
-                    output.text + &export.text,
-                );
+        for (number, revision) in self.snapshots(store).await? {
+            let point = Point::Snapshot { number, revision };
+            if self.export(&Choice { store, point, is_promised: false }).await?.is_none() {
+                self.check_success(&output, "a snapshot is broken", &format!("number {number}"))?;
             }
         }
         Ok(())
@@ -100,8 +100,8 @@ impl Life {
     /// A drill passes on what is promised, and then the same restore gives the drilled revision.
     pub(crate) async fn drill(&mut self, number: usize, is_outside: bool) -> Checked {
         let store = (number % 2).min(self.site.stores.len() - 1);
-        let drill = async |_: &Status| {
-            let choice = self.choose(store, Kind::any(number / 2), number).await;
+        let drill = async |status: &Status| {
+            let choice = self.choose(status, store, Kind::any(number / 2), number).await?;
             let flags = choice.flags(self);
             let mut args = vec!["drill", "-o", "json"];
             args.extend(flags.iter().map(String::as_str));
@@ -118,15 +118,17 @@ impl Life {
                 }
                 // It also fails if a restore works but gives less than the vault should hold.
                 let has_cause =
-                    !choice.is_promised || self.has(Cause::Loss) || self.has(Cause::Gap);
-                return if has_cause { Ok(false) } else { fail("a drill fails", output.text) };
+                    self.owed(&choice) != Owed::Success || self.has_any(&[Cause::Loss, Cause::Gap]);
+                return self.check_owed(&output, Owed::unless(has_cause)).map(|()| false);
             }
             let report: Value = serde_json::from_str(&output.out).expect("a drill prints JSON");
-            let states = self.try_out(&Choice { is_promised: true, ..choice }).await?;
-            if !states.iter().any(|state| report["revision"] == self.model.revision(*state)) {
+            let choice = Choice { is_promised: true, ..choice };
+            let mut states = self.try_out(&choice).await?;
+            states.retain(|state| report["revision"] == self.model.revision(*state));
+            if states.is_empty() {
                 return fail("a drill proves another state than the restore gives", output.text);
             }
-            Ok(true)
+            self.judge(&choice, &output, &states, None).map(|()| true)
         };
         if !self.while_unchanged(drill).await? {
             self.causes.insert(Cause::FailedDrill);

@@ -8,19 +8,19 @@ use crate::life::Life;
 use crate::model::{Deletion, Moment};
 use crate::policy::Window;
 use crate::site::{self, Output};
-use crate::status::{Store, items};
+use crate::status::{Status, Store, items};
+use crate::users::Users;
+use crate::verdict::Owed;
 use holdfast_tests::contents::{self, Contents};
 use holdfast_tests::etcd::Etcd;
 use holdfast_tests::objects::Object;
+use std::path::Path;
 
-/// How much older a state may be without a warning: the recovery point, and the second to which
-/// times are rounded.
-const TOLERANCE_MS: i64 = 2000;
 /// A member alone never connects to its own peer URL.
 pub(crate) const PEER_URL: &str = "http://127.0.0.1:2380";
 
 /// Two failures that no change of the stores can excuse.
-pub(crate) const NEVER_HAD: &str = "a restore gives a state that etcd never had";
+pub(crate) const NEVER_HAD: &str = "a command gives a state that etcd never had";
 pub(crate) const NO_WRITE: &str = "the restored member refuses a write";
 
 /// A state to restore.
@@ -40,7 +40,7 @@ pub(crate) enum Point {
 pub(crate) struct Choice {
     pub(crate) store: usize,
     pub(crate) point: Point,
-    /// Whether the restore must succeed.
+    /// Whether the restore must give a result.
     pub(crate) is_promised: bool,
 }
 
@@ -91,8 +91,14 @@ impl Choice {
 
 impl Life {
     /// Chooses a state of this kind by a number; the newest if there is none of the kind.
-    pub(crate) async fn choose(&self, store: usize, kind: Kind, number: usize) -> Choice {
-        let promised = self.status().await.store(store);
+    pub(crate) async fn choose(
+        &self,
+        status: &Status,
+        store: usize,
+        kind: Kind,
+        number: usize,
+    ) -> Checked<Choice> {
+        let promised = status.store(store);
         let is_whole = !self.has(Cause::Loss);
         let found = match kind {
             Kind::Newest => None,
@@ -111,7 +117,7 @@ impl Life {
                 let mut times = promised.intervals.iter().map(|interval| &interval.times);
                 (Point::Time(*moment), times.any(|times| times.contains(&moment.time_ms)))
             }),
-            Kind::Snapshot => pick(&self.snapshots(store).await, number)
+            Kind::Snapshot => pick(&self.snapshots(store).await?, number)
                 .map(|&(number, revision)| (Point::Snapshot { number, revision }, is_whole)),
             Kind::BeforeDelete => self.model.deletion.clone().map(|deletion| {
                 let is_kept = is_whole && !self.has_pruned && self.site.window == Window::DAY;
@@ -120,20 +126,21 @@ impl Life {
             }),
         };
         let choice = found.map(|(point, is_promised)| Choice { store, point, is_promised });
-        choice.unwrap_or_else(|| Choice::newest(store, &promised))
+        Ok(choice.unwrap_or_else(|| Choice::newest(store, &promised)))
     }
 
     /// The number and revision of each snapshot.
-    pub(crate) async fn snapshots(&self, store: usize) -> Vec<(i64, i64)> {
+    pub(crate) async fn snapshots(&self, store: usize) -> Checked<Vec<(i64, i64)>> {
         let from = &self.site.stores[store];
         let output = self.holdfast(&["snapshots", "-o", "json", "--from", from]).await;
+        self.check_owed(&output, Owed::unless(self.has_any(&[Cause::Loss, Cause::Promotion])))?;
         let list = serde_json::from_str(&output.out).unwrap_or_default();
         let numbers =
             |one: &serde_json::Value| one["number"].as_i64().zip(one["revision"].as_i64());
-        items(&list).filter_map(numbers).collect()
+        Ok(items(&list).filter_map(numbers).collect())
     }
 
-    /// Runs `holdfast restore`. `None`: it refused what was not promised.
+    /// Runs `holdfast restore`. `None`: it failed, and owed nothing.
     pub(crate) async fn restore(
         &self,
         choice: &Choice,
@@ -145,25 +152,31 @@ impl Life {
         let mut args = vec!["restore", "--name=default", "--data-dir", data_dir];
         args.extend(["--peer-url", peer_url, if bumps { "--bump=auto" } else { "--bump=none" }]);
         args.extend(flags.iter().map(String::as_str));
-        let mut command = self.site.command(&self.production.agents[0].config(), &args);
         // A new machine's clock can be wrong. It serves only `--time`, a bump, and S3's signatures.
         let may_be_wrong =
             !bumps && self.site.buckets.is_none() && !matches!(choice.point, Point::Time(_));
-        let days = [0, -3, 0, 3][self.model.states.len() % 4];
-        if may_be_wrong && days != 0 {
+        let days = if may_be_wrong { [0, -3, 0, 3][self.model.states.len() % 4] } else { 0 };
+        if days != 0 {
             self.site.note(&format!("  the restoring machine's clock is {days:+} days off"));
-            let seconds = self.site.ahead.as_secs().cast_signed() + days * 86_400;
-            site::fake_time(&mut command).env("FAKETIME", format!("{seconds:+}"));
         }
-        let output = site::run(command).await;
-        if output.succeeded {
-            return Ok(Some(output));
+        let command = |more: &[&str]| {
+            let mut command = self.command(&[&args, more].concat());
+            if days != 0 {
+                let seconds = self.site.ahead.as_secs().cast_signed() + days * 86_400;
+                site::fake_time(&mut command).env("FAKETIME", format!("{seconds:+}"));
+            }
+            command
+        };
+        // A failed comparison is repeated if the stores changed, so production is left out.
+        let is_new = !Path::new(data_dir).exists();
+        let mut dry = None;
+        if is_new && self.model.states.len().is_multiple_of(5) {
+            dry = Some(site::run(command(&["--dry-run"])).await);
+            assert!(!Path::new(data_dir).exists(), "--dry-run has created {data_dir}");
         }
-        self.site.note(&format!("  restore {}: {}", flags.join(" "), output.error()));
-        if choice.is_promised {
-            return fail("a state that is promised cannot be restored", output.text);
-        }
-        Ok(None)
+        let output = self.change(command, data_dir, self.owed(choice)).await?;
+        dry.map_or(Ok(()), |dry| self.check_dry_run(&dry, output.as_ref()))?;
+        Ok(output)
     }
 
     /// Restores beside the cluster, and checks the result. Gives the states that it is equal to.
@@ -176,52 +189,25 @@ impl Life {
             return Ok(Vec::new());
         };
         let version = self.production.etcd.version();
-        let mut etcd = cluster::start_restored(version, &data_dir, &output.text).await;
-        let found = cluster::read(&etcd.client()).await;
+        // Only a history that has outgrown the quota may need a larger one.
+        let mut etcd = match self.has(Cause::Gap) {
+            true => cluster::start_restored(version, &data_dir, &output.text).await,
+            false => cluster::start_member(version, &data_dir).await,
+        };
+        let client = cluster::client(&etcd);
+        let (found, users) = (cluster::read(&client).await, Users::read(&client).await);
         let accepted = accepts_write(&etcd, &output).await;
         etcd.kill().await;
-        let states = self.judge(choice, &output, &found)?;
+        let states = self.states_with(&found, &output)?;
+        self.judge(choice, &output, &states, Some(&users))?;
         accepted.map(|()| states)
     }
 
-    /// Compares what a restored member serves with the model. Call it before the model has that
-    /// member. Gives the states that it is equal to.
-    pub(crate) fn judge(
-        &self,
-        choice: &Choice,
-        output: &Output,
-        found: &Contents,
-    ) -> Checked<Vec<usize>> {
-        let (model, text) = (&self.model, &output.text);
-        let states = model.matching(found);
+    /// The states that have the records of a command's result. There must be one.
+    pub(crate) fn states_with(&self, found: &Contents, output: &Output) -> Checked<Vec<usize>> {
+        let states = self.model.matching(found);
         if states.is_empty() {
-            let detail = format!("{}\n{text}", model.nearest(found));
-            return fail(NEVER_HAD, detail);
-        }
-        let warns = text.contains("WARNING");
-        let is_right = |&state: &usize| match &choice.point {
-            Point::Newest(None) => true,
-            Point::Newest(Some(revision))
-            | Point::Revision(revision)
-            | Point::Snapshot { revision, .. } => model.revision(state) == *revision,
-            Point::Time(_) if warns => true,
-            Point::Time(Moment { logged: Some(logged), .. }) if choice.store == 0 => {
-                state == *logged
-            }
-            Point::Time(Moment { time_ms, .. }) => {
-                let state = &model.states[state];
-                state.from_ms <= *time_ms && time_ms - TOLERANCE_MS <= state.until_ms
-            }
-            Point::BeforeDelete(deletion) if choice.is_promised => state == deletion.before,
-            Point::BeforeDelete(deletion) => found.records.contains_key(deletion.key.as_bytes()),
-        };
-        let revisions: Vec<i64> = states.iter().map(|state| model.revision(*state)).collect();
-        let flags = choice.flags(self).join(" ");
-        let warning = if warns { ", with a warning" } else { "" };
-        self.site.note(&format!("  restore {flags}: the state of revision {revisions:?}{warning}"));
-        if !states.iter().any(is_right) {
-            let detail = format!("it is the state of revision {revisions:?}\n{text}");
-            return fail("a restore gives the state of another moment", detail);
+            return fail(NEVER_HAD, format!("{}\n{}", self.model.nearest(found), output.text));
         }
         Ok(states)
     }
@@ -229,7 +215,7 @@ impl Life {
 
 async fn accepts_write(etcd: &Etcd, restore: &Output) -> Checked {
     let object = Object { key: "/after".to_owned(), value: b"the restore".to_vec() };
-    let Err(error) = contents::put(&etcd.client(), std::iter::once(object), 1).await else {
+    let Err(error) = contents::put(&cluster::client(etcd), std::iter::once(object), 1).await else {
         return Ok(());
     };
     let bytes = std::fs::metadata(etcd.database()).map_or(0, |facts| facts.len());

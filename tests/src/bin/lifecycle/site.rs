@@ -3,6 +3,7 @@
 use crate::agent::faketime;
 use crate::bucket::Buckets;
 use crate::policy::Window;
+use crate::verdict::{self, PARTIAL};
 use holdfast_tests::holdfast;
 use holdfast_tests::site::{Provider, encryption_config};
 use std::cell::RefCell;
@@ -30,6 +31,8 @@ pub(crate) struct Site {
     pub(crate) fakes_clock: bool,
     /// Whether the agents store the files of their nodes.
     pub(crate) has_files: bool,
+    /// Whether the agents have a user and a password.
+    pub(crate) has_login: bool,
     /// How far all clocks are ahead of the machine's.
     pub(crate) ahead: Duration,
     /// The seconds by which the agents' clock is wrong.
@@ -40,6 +43,9 @@ pub(crate) struct Site {
 
 /// What a command printed.
 pub(crate) struct Output {
+    pub(crate) words: Vec<String>,
+    pub(crate) code: i32,
+    /// Whether the exit code is 0.
     pub(crate) succeeded: bool,
     pub(crate) out: String,
     /// The command line, then standard output and standard error.
@@ -59,6 +65,7 @@ impl Site {
             window,
             fakes_clock,
             has_files: false,
+            has_login: false,
             began,
             journal,
         };
@@ -169,7 +176,7 @@ pub(crate) fn fake_time(command: &mut Command) -> &mut Command {
 
 /// Runs a command to its end. It must not crash or hang.
 pub(crate) async fn run(command: Command) -> Output {
-    let words: Vec<_> = command.get_args().map(|word| word.to_string_lossy()).collect();
+    let words: Vec<String> = command.get_args().map(|word| word.display().to_string()).collect();
     let line = format!("$ holdfast {}", words.join(" "));
     let mut command = tokio::process::Command::from(command);
     let output = tokio::time::timeout(COMMAND_DEADLINE, command.kill_on_drop(true).output()).await;
@@ -179,10 +186,24 @@ pub(crate) async fn run(command: Command) -> Output {
     let text = format!("{line}\n{out}{}", String::from_utf8_lossy(&output.stderr));
     let crashed = output.status.code().is_none() || text.contains("panicked at");
     assert!(!crashed, "{}: {text}", output.status);
-    Output { succeeded: output.status.success(), out, text }
+    let code = output.status.code().unwrap_or_default();
+    let output = Output { words, code, succeeded: code == 0, out, text };
+    verdict::assert_consistent(&output);
+    output
 }
 
 impl Output {
+    /// The command without its arguments.
+    pub(crate) fn name(&self) -> String {
+        let is_group = ["vault", "files"].contains(&self.words[0].as_str());
+        self.words[..=usize::from(is_group)].join(" ")
+    }
+
+    /// Whether the command has done its work, perhaps with a doubt.
+    pub(crate) fn has_result(&self) -> bool {
+        self.succeeded || self.code == PARTIAL
+    }
+
     /// The error message of a command that failed.
     pub(crate) fn error(&self) -> &str {
         self.text.rfind("\nholdfast: ").map_or(&self.text, |at| &self.text[at + 1..])

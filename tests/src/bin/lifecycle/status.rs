@@ -34,7 +34,7 @@ pub(crate) struct Interval {
 impl Status {
     pub(crate) fn parse(output: &Output) -> Status {
         let report: Value = serde_json::from_str(&output.out).expect(&output.text);
-        assert_eq!(report["ok"], output.succeeded, "the exit code differs: {}", output.text);
+        assert!(report["ok"].is_boolean(), "it has no `ok`: {}", output.text);
         if report["error"].is_string() {
             return Status { problems: vec![output.error().to_owned()], ..Status::default() };
         }

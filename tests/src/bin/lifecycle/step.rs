@@ -100,6 +100,16 @@ pub(crate) enum Action {
     Fill,
     /// For `N` writes, the agents know only a diverged member of three.
     Diverge,
+    /// Adds a user, or switches authentication on or off, while an agent writes the log.
+    Users,
+    /// Writes while no agent runs, and asks for that time; with an odd `N` after a compaction.
+    Gap,
+    /// Loses an object in the middle of the log.
+    Hole,
+    /// Puts an older copy in place of the vault.
+    RollBack,
+    /// Loses the data of a pinned snapshot.
+    LosePinned,
 }
 
 impl Action {
@@ -112,7 +122,7 @@ impl Action {
 /// Rare events: steps that are put between the cluster's usual ones, in this order, and the
 /// percentage of seeds that get them. Each line has random numbers of its own, so a percentage of 0
 /// leaves the other steps of every seed as they are.
-const RARE_EVENTS: [(&[Action], u64); 9] = {
+const RARE_EVENTS: [(&[Action], u64); 15] = {
     use Action::*;
     [
         (&[Configure, Configure, Later], 25),
@@ -124,6 +134,12 @@ const RARE_EVENTS: [(&[Action], u64); 9] = {
         (&[LoseAny], 25),
         (&[Fill], 10),
         (&[Diverge], 10),
+        (&[Users], 12),
+        (&[Users, Users], 6),
+        (&[Gap], 12),
+        (&[Hole], 12),
+        (&[RollBack], 8),
+        (&[LosePinned], 6),
     ]
 };
 
@@ -269,6 +285,7 @@ impl Situation {
             EditFile | LoseFile => 5,
             Configure | Later | PruneByFlags | RotateAsKubernetes | OverwriteKeys => 0,
             Expire | Archive | LoseAny | Fill | Diverge => 0,
+            Users | Gap | Hole | RollBack | LosePinned => 0,
         }
     }
 
