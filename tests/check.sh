@@ -50,7 +50,8 @@ stage_upstream() { tests/run.sh upstream; }
 lifecycle() { "$programs/lifecycle" --holdfast "$HOLDFAST_BIN" "$@"; }
 stage_lifecycle() {
   # The time reaches only the first seeds. These steps are rare cases of later ones.
-  lifecycle --seed 135 --steps wipe:10 && lifecycle --seed 246 --steps write:10,start,fill:1 && lifecycle --seed 1 --seconds 100
+  lifecycle --seed 135 --steps wipe:10 && lifecycle --seed 246 --steps write:10,start,fill:1 &&
+    lifecycle --seed 1 --steps users:1,gap:9,roll-back:1,hole:4 && lifecycle --seed 1 --seconds 80
 }
 stage_salvage() { tests/salvage.py --versions 3.6 --periods 2 --cuts 6 && tests/salvage.py --versions 3.6 --history 0 3 5 27 44 56 62 95 346; }
 stage_appliance() { tests/appliance.py --turn "$((seed / ${#slow[@]}))"; }
