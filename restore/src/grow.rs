@@ -21,7 +21,7 @@ use std::time::Duration;
 use holdfast_api::client::{Client, ClientConfig, ClientError};
 use holdfast_api::etcdserverpb::{Member, MemberListRequest};
 use holdfast_policies::duration;
-use holdfast_policies::outcome::{Caveat, Kind, Noted};
+use holdfast_policies::outcome::{Caveat, Kind, Noted, Permit};
 use tokio::time::Instant;
 
 pub(crate) use health::have_equal_data;
@@ -197,6 +197,7 @@ pub async fn grow<S: Starter>(
     request: &GrowRequest,
     starter: &mut S,
     report: Report<'_>,
+    _: &Permit,
 ) -> Result<GrowReport, GrowError> {
     let work = move |narrator| async move {
         let steps = Steps::new(request, connect(request, &narrator).await?, narrator);

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use holdfast_api::client::{ClientConfig, Tls};
 use holdfast_api::etcdserverpb::MemberAddRequest;
 use holdfast_peers::{any_etcd, each_etcd, program};
+use holdfast_policies::outcome::{Outcome, Permit};
 use holdfast_restore::grow::{
     GrowDeadlines, GrowError, GrowEvent, GrowRequest, LocalProcesses, NewMember, Stage, grow, plan,
 };
@@ -14,6 +15,10 @@ use holdfast_restore::server::Server;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 
 use crate::peers::{GRACE, Running, free_ports, spec};
+
+fn permit() -> Permit {
+    Outcome::new(false).permit().unwrap()
+}
 
 /// A temporary CA and one certificate for all members and clients.
 struct Certificates {
@@ -129,7 +134,8 @@ impl Cluster {
     async fn grow(&mut self) -> Vec<GrowEvent> {
         let mut events = Vec::new();
         let mut report_event = |event: GrowEvent| events.push(event);
-        let report = grow(&self.request, &mut self.starter, &mut report_event).await.unwrap();
+        let report =
+            grow(&self.request, &mut self.starter, &mut report_event, &permit()).await.unwrap();
         assert_eq!(report.members.len(), 3, "{report}");
         assert_eq!(report.hash.members, 3);
         assert!(plan(&self.request, &mut drop).await.unwrap().peek().is_done());
@@ -194,7 +200,9 @@ async fn start_error_names_the_member_and_growth_can_be_repeated() {
     let mut cluster = Cluster::of_one(any_etcd(), false).await;
     cluster.starter.extra.push("--no-such-flag".to_owned());
     let mut report_event = |_: GrowEvent| {};
-    let error = grow(&cluster.request, &mut cluster.starter, &mut report_event).await.unwrap_err();
+    let error = grow(&cluster.request, &mut cluster.starter, &mut report_event, &permit())
+        .await
+        .unwrap_err();
     let text = error.to_string();
     assert!(matches!(error, GrowError::Start { .. }), "{text}");
     assert!(text.contains("member m2") && text.contains("no-such-flag"), "{text}");

@@ -94,7 +94,10 @@ impl BackupArguments {
             };
         }
         // As a conflict in clap, this would switch off the rule that other flags need --to.
-        ensure!(self.config.is_none(), "give either --config or --to");
+        ensure!(
+            self.config.is_none(),
+            Failure::Configuration.because("give either --config or --to")
+        );
         let (draft, login) = self.target.draft()?;
         let mut config = draft.for_one_backup()?;
         config.etcd.login = login;
@@ -131,9 +134,11 @@ impl BackupArguments {
         if let Some(file) = config.vault.encryption_config.as_ref().filter(|_| self.init) {
             ensure!(
                 file.try_exists().unwrap_or(true),
-                "{address} has a vault already, which no new key would open, and {} does not \
+                Failure::WrongKey.because(format!(
+                    "{address} has a vault already, which no new key would open, and {} does not \
                  exist; give the key file of that vault",
-                file.display()
+                    file.display()
+                ))
             );
         }
         let vault = match opened {
@@ -153,11 +158,11 @@ impl BackupArguments {
             ))
         );
         if let Some(name) = self.name.as_ref().filter(|name| *name != vault.cluster_name()) {
-            bail!(
+            bail!(Failure::Refused.because(format!(
                 "{address} has a vault already, for the cluster {} and not for {name}; choose \
                  another address",
                 vault.cluster_label()
-            );
+            )));
         }
         Ok(vault)
     }

@@ -153,7 +153,7 @@ pub(crate) fn run(arguments: &GrowArguments, outcome: &Outcome) -> anyhow::Resul
             let mut starter = AskOperator(|start: &MemberStart| {
                 Stream::for_people().line(&format!("\n{}\n", start.instructions(&tls)));
             });
-            Ok(Some(grow::grow(&request, &mut starter, report).await?))
+            Ok(Some(grow::grow(&request, &mut starter, report, &permit).await?))
         };
         let ended = carried_out.await;
         let result = ended.as_ref().ok().and_then(Option::as_ref);

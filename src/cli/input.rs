@@ -7,7 +7,7 @@ use super::point::PointArguments;
 use anyhow::bail;
 use clap::Args;
 use holdfast_agent::snapshot::import::{Import, import};
-use holdfast_policies::outcome::Outcome;
+use holdfast_policies::outcome::{Failure, Outcome};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
 use std::path::{Path, PathBuf};
@@ -108,7 +108,8 @@ impl FileArgument {
     ) -> anyhow::Result<Option<Import>> {
         let Some(path) = &self.file else { return Ok(None) };
         if let Some(flag) = vault.typed_flag() {
-            bail!("--file is read without a vault: leave out {flag}");
+            let text = format!("--file is read without a vault: leave out {flag}");
+            bail!(Failure::Configuration.because(text));
         }
         let imported = outcome.take(import(path, directory).await?);
         errln!("{}", summary(path, &imported));

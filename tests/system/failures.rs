@@ -8,9 +8,10 @@ use holdfast_tests::site::{Login, Provider, Site};
 use holdfast_tests::workload::until;
 use serde_json::Value;
 use std::fs::{self, File};
-use std::io::Write;
-use std::net::TcpStream;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
 use std::process::{Output, Stdio};
+use std::sync::LazyLock;
 use tokio::process::Command;
 
 /// A cluster with one key, and a vault with one snapshot of it.
@@ -25,11 +26,30 @@ async fn backed_up() -> (Etcd, Site) {
     (etcd, site)
 }
 
+/// The URL of an S3 server that denies every request.
+static DENYING_STORE: LazyLock<String> = LazyLock::new(|| {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            BufReader::new(&client).lines().map_while(Result::ok).find(String::is_empty);
+            let body = "<Error><Code>AccessDenied</Code></Error>";
+            let _ = write!(client, "HTTP/1.1 403 Forbidden\r\nconnection: close\r\n\r\n{body}");
+        }
+    });
+    url
+});
+
 /// A command line that runs in the site's folder.
 fn command(site: &Site, line: &str) -> Command {
     let mut command = Command::from(holdfast::command(&Vec::from_iter(line.split(' '))));
     command.current_dir(site.path("")).env("XDG_STATE_HOME", site.path("xdg")).kill_on_drop(true);
-    command.stdin(Stdio::null());
+    command
+        .stdin(Stdio::null())
+        .env("AWS_ENDPOINT_URL", &*DENYING_STORE)
+        .env("AWS_ALLOW_HTTP", "true");
+    command
+        .envs(["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_REGION"].map(|name| (name, "x")));
     command
 }
 
@@ -63,23 +83,23 @@ async fn a_failure_has_the_kind_of_its_cause() {
     fs::copy(other.keys(), site.path("other.yaml")).unwrap();
     let config = fs::read_to_string(site.path("agent.yaml")).unwrap();
     fs::create_dir(site.path("empty")).unwrap();
-    // No name below a link to itself can be looked up, as on a file server that has failed.
-    std::os::unix::fs::symlink("away", site.path("away")).unwrap();
+
     let (endpoint, mut table) = (etcd.endpoint(), Vec::new());
     for (vault, keys, kind) in [
-        ("empty", "keys.yaml", "no_vault"),
-        ("vault", "other.yaml", "wrong_key"),
-        ("vault", "missing.yaml", "configuration"),
-        ("away", "keys.yaml", "store_unreachable"),
+        ("./empty", "keys.yaml", "no_vault"),
+        ("./vault", "other.yaml", "wrong_key"),
+        ("./vault", "missing.yaml", "configuration"),
+        ("s3://backups/a", "keys.yaml", "store_unreachable"),
     ] {
-        let changed = config.replace("/vault\n", &format!("/{vault}\n")).replace("keys.yaml", keys);
+        let url = vault.replace("./", &format!("file://{}", site.path("").display()));
+        let changed = config.replace(site.url(), &url).replace("keys.yaml", keys);
         let changed = changed.replace("stateDirectory: state", &format!("stateDirectory: {kind}"));
         fs::write(site.path(&format!("{kind}.yaml")), changed).unwrap();
-        table.extend(READERS.map(|line| (format!("{line} --from ./{vault} --keys {keys}"), kind)));
+        table.extend(READERS.map(|line| (format!("{line} --from {vault} --keys {keys}"), kind)));
         table.extend(
             ["status", "backup"].map(|line| (format!("{line} --config {kind}.yaml"), kind)),
         );
-        table.push((format!("backup --endpoints {endpoint} --to ./{vault} --keys {keys}"), kind));
+        table.push((format!("backup --endpoints {endpoint} --to {vault} --keys {keys}"), kind));
         expect_kinds(&site, table.drain(..)).await;
     }
     let configured = |(line, kind): (&str, _)| (format!("{line} --config agent.yaml"), kind);

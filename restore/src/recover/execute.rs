@@ -281,7 +281,8 @@ impl Run<'_> {
         if decision.keeps_data {
             self.steps.start().await?;
         }
-        let grown = grow::grow(&request, self, report).await;
+        let permit = self.permit;
+        let grown = grow::grow(&request, self, report, permit).await;
         grown.map_err(|error| self.failure.take().unwrap_or_else(|| failed(error)))?;
         self.steps.done("joined");
         Ok(())
