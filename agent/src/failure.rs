@@ -56,7 +56,7 @@ fn of_store(error: &StoreError) -> Option<Failure> {
         _ if error.is_loss() => Some(Failure::Damaged),
         _ if error.is_temporary() => Some(Failure::StoreUnreachable),
         StoreError::Denied { .. } => Some(Failure::StoreUnreachable),
-        StoreError::NoBucket { .. } => Some(Failure::NoVault),
+        StoreError::NoBucket { .. } | StoreError::NoDirectory { .. } => Some(Failure::NoVault),
         StoreError::Configuration { .. } => Some(Failure::Configuration),
         _ => None,
     }

@@ -9,6 +9,7 @@ use clap::{Arg, Args};
 use holdfast_agent::config::EtcdConfig;
 use holdfast_agent::config::draft::{Draft, Section};
 use holdfast_api::client::Credentials;
+use holdfast_policies::outcome::Failure;
 use jiff::SignedDuration;
 use std::path::PathBuf;
 use zeroize::Zeroizing;
@@ -203,7 +204,10 @@ impl EtcdctlArguments {
         let mut ca = or_variable(self.common.cacert.as_ref(), "cacert");
         let cert = or_variable(self.common.cert.as_ref(), "cert");
         let key = or_variable(self.common.key.as_ref(), "key");
-        ensure!(cert.is_some() == key.is_some(), "--cert and --key must be given together");
+        ensure!(
+            cert.is_some() == key.is_some(),
+            Failure::Configuration.because("--cert and --key must be given together")
+        );
         let skips = boolean(self.insecure_skip_tls_verify.as_ref(), "insecure-skip-tls-verify")?;
         let is_plain = boolean(self.insecure_transport.as_ref(), "insecure-transport")?;
         let needs_tls = has_https || cert.is_some() || is_plain == Some(false);
@@ -221,7 +225,10 @@ impl EtcdctlArguments {
         let password = or_variable(self.password.as_ref(), "password").map(Zeroizing::new);
         let file = self.common.password_file.as_deref();
         let Some(user) = or_variable(self.common.user.as_ref(), "user").map(Zeroizing::new) else {
-            ensure!(file.is_none() && self.password.is_none(), "a password needs --user");
+            ensure!(
+                file.is_none() && self.password.is_none(),
+                Failure::Configuration.because("a password needs --user")
+            );
             return Ok(None);
         };
         match (file, password, user.split_once(':')) {
@@ -232,7 +239,10 @@ impl EtcdctlArguments {
             }
             (None, Some(password), _) => Ok(Some(Credentials::new(&user, &password))),
             (None, None, Some((name, password))) => Ok(Some(Credentials::new(name, password))),
-            (None, None, None) => bail!("--user needs a password: give --password-file FILE"),
+            (None, None, None) => bail!(
+                Failure::Configuration
+                    .because("--user needs a password: give --password-file FILE")
+            ),
         }
     }
 }

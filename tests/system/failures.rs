@@ -87,6 +87,7 @@ async fn a_failure_has_the_kind_of_its_cause() {
     let (endpoint, mut table) = (etcd.endpoint(), Vec::new());
     for (vault, keys, kind) in [
         ("./empty", "keys.yaml", "no_vault"),
+        ("./unmounted", "keys.yaml", "no_vault"),
         ("./vault", "other.yaml", "wrong_key"),
         ("./vault", "missing.yaml", "configuration"),
         ("s3://backups/a", "keys.yaml", "store_unreachable"),

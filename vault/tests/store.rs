@@ -77,7 +77,7 @@ async fn a_missing_directory_is_refused_unless_created() {
     let path = dir.path().join("absent");
     let options = StoreOptions { create: false, ..quick() };
     let error = Store::open(&path.display().to_string(), options).unwrap_err();
-    assert!(matches!(error, StoreError::Configuration { .. }), "{error}");
+    assert!(matches!(error, StoreError::NoDirectory { .. }), "{error}");
 }
 
 #[tokio::test]

@@ -7,8 +7,7 @@ use super::damage::Condition;
 use super::error_response::{CREDENTIALS, ErrorResponse, server};
 use std::error::Error as _;
 
-// `StoreError` is released and takes no further variant, so the advice tells these kinds of
-// `Denied` apart.
+// The advice tells these kinds of `Denied` apart.
 /// What to do about an object in an archive.
 const ARCHIVED: &str = "restore it from the archive first, and exclude vaults from such rules";
 /// What to do about an object that is refused while others are returned.
@@ -114,6 +113,15 @@ pub enum StoreError {
         name: String,
         /// What is missing.
         detail: String,
+    },
+    /// The directory of the address does not exist.
+    #[error(
+        "store address: the directory does not exist; is it mounted? Check the address, {path}. \
+         For a first backup, `holdfast vault init` creates a vault"
+    )]
+    NoDirectory {
+        /// The directory.
+        path: String,
     },
     /// The address or the environment is not valid.
     #[error("store address: {detail}")]

@@ -91,16 +91,8 @@ pub(super) fn directory(path: &Path, create: bool) -> Result<PathBuf, StoreError
     match std::fs::canonicalize(path) {
         Ok(found) if found.is_dir() => Ok(found),
         Ok(_) => Err(wrong("it is a file".to_owned())),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Err(hint.map_or_else(
-            || StoreError::Configuration {
-                detail: format!(
-                    "the directory does not exist; is it mounted? Check the address, {}. For a \
-                     first backup, `holdfast vault init` creates a vault",
-                    path.display()
-                ),
-            },
-            wrong,
-        )),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Err(hint
+            .map_or_else(|| StoreError::NoDirectory { path: path.display().to_string() }, wrong)),
         Err(error) => Err(wrong(error.to_string())),
     }
 }
