@@ -7,7 +7,7 @@ use futures::future::OptionFuture;
 use holdfast_agent::log::last_spooled_revision;
 use holdfast_agent::vaults;
 use holdfast_agent::vaults::candidates::{Collected, Places, collect};
-use holdfast_policies::choice::{Candidate, Holder};
+use holdfast_policies::choice::{Candidate, Holder, Timeline};
 use holdfast_policies::outcome::{Answer, Caveat, Kind, Noted};
 use holdfast_restore::candidates::{default_state, find_default_state};
 use holdfast_restore::select::Selected;
@@ -16,9 +16,13 @@ use holdfast_vault::Vault;
 use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::restorable::RecoveryPoint;
 use std::path::Path;
+use std::time::Duration;
 
 const CONTESTED: &str = "members had different data in some records of this snapshot; it has the \
     version that was backed up first";
+
+/// The pauses between the looks at a vault whose next log object may be on its way.
+const PAUSES_MS: [u64; 5] = [0, 100, 300, 600, 1000];
 
 /// Selects the state that `which` names. `place`: `None` for a file.
 pub(super) async fn select(
@@ -77,24 +81,67 @@ async fn compare(
     if which.is_default() {
         let own =
             async { anyhow::Ok(default_state(vault, which.select(vault.chain()).await?).await?) };
-        let collected = collect(vault, &places, own, spooled).await?;
+        let mut collected = collect(vault, &places, own, spooled).await?;
+        catch_up(vault, &mut collected).await;
         let (caveats, newer) = newer(&collected, true);
         return Ok((collected.state.selected.with(caveats), newer));
     }
     let has_others = !others.is_empty() || state_directory.is_some();
     let looking = (has_others && which.may_reach_beyond())
         .then(|| collect(vault, &places, find_default_state(vault), spooled));
-    let (selected, collected) =
+    let (mut selected, collected) =
         tokio::join!(which.select_whole(vault), OptionFuture::from(looking));
     let matters = |collected: &Collected| {
         let (revision, time_ms) =
             (collected.state.candidate.position.revision, collected.state.time_ms);
         which.reaches_beyond(RecoveryPoint { revision, time_ms })
     };
-    let collected = collected.and_then(Result::ok).filter(matters);
+    let mut collected = collected.and_then(Result::ok).filter(matters);
+    if let Some(collected) = &mut collected
+        && catch_up(vault, collected).await
+    {
+        selected = which.select_whole(vault).await;
+    }
+    let collected = collected.filter(matters);
     let (caveats, newer) = collected.map(|it| newer(&it, false)).unwrap_or_default();
     let selected = selected.map_err(|error| with_causes(&error, &caveats))?;
     Ok((selected.with(caveats).answered_by(&which.answers()), newer))
+}
+
+/// While an agent runs, each log object passes the spool, and reaches the stores at different
+/// times. So what is ahead counts only if the vault does not get it soon. Says if the state changed.
+#[holdfast_vault::boxed(?Send)]
+async fn catch_up(vault: &Vault, collected: &mut Collected) -> bool {
+    let Collected { state, all, .. } = collected;
+    let before = state.candidate.position;
+    let look = async || {
+        *state = find_default_state(vault).await.ok()?;
+        Some(state.candidate.clone())
+    };
+    if !vault.head().log_epochs().is_empty() {
+        look_while_behind(all, look).await;
+    }
+    all[0].position != before
+}
+
+/// Renews the first candidate. The others stay as they were, since a busy log is always ahead.
+async fn look_while_behind(
+    all: &mut [Candidate],
+    mut look: impl AsyncFnMut() -> Option<Candidate>,
+) {
+    for pause_ms in PAUSES_MS {
+        let is_ahead = |other: &Candidate| {
+            matches!(other.holder, Holder::Spool | Holder::Replica)
+                && other.timeline == Timeline::Current
+                && other.position.revision > all[0].position.revision
+        };
+        if !all.iter().any(is_ahead) {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+        let Some(own) = look().await else { return };
+        all[0] = own;
+    }
 }
 
 /// What may hold more than the vault's state. Its own losses are among its caveats already.
@@ -121,4 +168,31 @@ fn elsewhere(place: &VaultPlace) -> anyhow::Result<(Vec<vaults::VaultPlace>, Opt
     stores.insert(0, own);
     stores.retain(|store| store.address != place.place.address);
     Ok((stores, place.config.as_ref().map(|config| config.state_directory.as_path())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_policies::choice::{Position, take};
+
+    /// The looks and the objections, if `holder` has revision 7 and the vault gets these in turn.
+    async fn after_looks(holder: Holder, revisions: &[i64]) -> (usize, usize) {
+        let at = |holder, revision| Candidate::new(holder, "", Position::new(revision, 0));
+        let (mut all, mut looks) = ([at(Holder::Vault, revisions[0]), at(holder, 7)], 0);
+        let look = async || {
+            looks += 1;
+            Some(at(Holder::Vault, *revisions.get(looks).or(revisions.last())?))
+        };
+        look_while_behind(&mut all, look).await;
+        (looks, take(&all[0], &all).objections.len())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_log_object_on_its_way_to_the_vault_is_no_doubt() {
+        for holder in [Holder::Spool, Holder::Replica] {
+            assert_eq!(after_looks(holder, &[7]).await, (0, 0));
+            assert_eq!(after_looks(holder, &[5, 6, 8]).await, (2, 0));
+            assert_eq!(after_looks(holder, &[5, 6]).await, (PAUSES_MS.len(), 1));
+        }
+    }
 }
