@@ -87,6 +87,12 @@ impl Agent {
         self.daemon.is_some()
     }
 
+    /// Whether the daemon has ended between the sealing and the upload of a log object.
+    pub(crate) fn has_left_spool(&self, site: &Site) -> bool {
+        let folder = site.path(&format!("{}/log", self.name));
+        !self.is_running() && !site::files(folder.as_ref()).is_empty()
+    }
+
     /// Starts the daemon unless it runs, and waits for its pages.
     pub(crate) async fn start(&mut self, site: &Site) {
         if self.is_running() {

@@ -157,6 +157,9 @@ impl Life {
                         self.remedy(cause).await;
                     }
                 }
+                if goal == Goal::Well {
+                    self.accept_holes().await;
+                }
                 next_remedy = Instant::now() + PATIENCE.min(began.elapsed()) + began.elapsed() / 4;
             }
             // Two clusters can be told apart only while they live.
@@ -241,6 +244,15 @@ impl Life {
             }
         }
         self.holdfast(&["vault", "check"]).await;
+    }
+
+    /// Gives up the holes that the remedies have left, if `status` offers that.
+    async fn accept_holes(&self) {
+        let offers = |problem: &String| problem.contains("`holdfast status --accept holes`");
+        if self.has(Cause::Loss) && self.status().await.problems.iter().any(offers) {
+            let output = self.holdfast(&["status", "--accept", "holes"]).await;
+            self.site.note(&format!("  {}: exit code {}", output.words.join(" "), output.code));
+        }
     }
 
     /// Does what the manual advises. Whether that helps shows afterwards.

@@ -139,8 +139,10 @@ impl Life {
             Point::Snapshot { .. } => choice.is_promised,
             Point::Revision(_) => choice.is_promised && has_same_users,
             Point::Newest(_) => {
-                let is_current =
-                    choice.store == 0 || self.is_logging && !self.has(Cause::Disagreement);
+                // A snapshot that the replica has yet to get may have other users.
+                let is_copied = self.is_logging && !self.has(Cause::Disagreement) && has_same_users;
+                let has_spool = self.production.agents[0].has_left_spool(&self.site);
+                let is_current = (choice.store == 0 || is_copied) && !has_spool;
                 let is_only_history = self.is_known && self.rehearsal.is_none();
                 choice.is_promised && is_whole && is_current && is_only_history
             }

@@ -173,6 +173,8 @@ impl Life {
             log_run: self.is_logging.then_some(self.log_runs),
         })?;
         self.model.moments.push(moment);
+        // The next write must not fall into the same millisecond.
+        std::thread::sleep(Duration::from_millis(1));
         if self.is_logging {
             self.promised.logged.push((moment.time_ms, self.model.revision(moment.state)));
         }
