@@ -35,7 +35,7 @@ pub use read::{browse, fetch, past, point, select, state, users};
 #[doc(hidden)]
 pub use read::{candidates, usage};
 pub use support::origin::Origin;
-pub use support::{note, spool, text};
+pub use support::{spool, text};
 #[doc(hidden)]
 pub use verify::promise;
 pub use verify::{accepted, drill, evidence, readiness};

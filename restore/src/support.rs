@@ -1,7 +1,6 @@
 //! Text and private temporary files. Nothing here knows a snapshot.
 
 pub(crate) mod label;
-pub mod note;
 pub(crate) mod origin;
 pub(crate) mod sandbox;
 pub(crate) mod shell;

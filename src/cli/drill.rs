@@ -15,13 +15,14 @@ use holdfast_agent::config::Config;
 use holdfast_agent::daemon::socket::notify_of_findings;
 use holdfast_agent::vaults::damage;
 use holdfast_policies::health::{Check, Observation, Subject};
-use holdfast_policies::outcome::{Caveat, Kind, Outcome};
+use holdfast_policies::outcome::{Caveat, Kind, Noted, Outcome};
 use holdfast_restore::drill::{
     DrillReport, DrillRequest, History, KubernetesOptions, NO_CHECKSUM, Recorded, drill, page,
     page_of_error,
 };
 use holdfast_restore::point::{self, Points};
 use holdfast_restore::readiness::Findings;
+use holdfast_restore::select::Selected;
 use holdfast_restore::server::ServerProgram;
 use holdfast_vault::Vault;
 use holdfast_vault::hidden::LogSearch;
@@ -86,6 +87,20 @@ impl DrillArguments {
         KubernetesOptions {
             encryption_config: self.encryption_config.clone().or(usual.encryption_config),
             api_server: self.api_server.clone().or(usual.api_server),
+            ..usual
+        }
+    }
+
+    fn request(&self, selected: Noted<Selected>, config: Option<&Config>) -> DrillRequest {
+        let parent = self.directory.clone().unwrap_or_else(|| default_directory(config));
+        let server = ServerProgram::named_or_bundled(self.server.as_deref());
+        let usual = DrillRequest::new(selected.peek().number, server, &parent);
+        DrillRequest {
+            selected,
+            sample: self.sample,
+            boot_deadline: self.boot_deadline,
+            max_age: self.max_age,
+            kubernetes: self.kubernetes(config),
             ..usual
         }
     }
@@ -197,7 +212,6 @@ async fn prove(arguments: &DrillArguments, outcome: &Outcome) -> anyhow::Result<
     let Backup { mut vault, place, has_checksum } =
         arguments.backup.open_for_drill(&arguments.which, &imports, outcome).await?;
     let config = place.as_ref().and_then(|place| place.config.as_ref());
-    let parent = arguments.directory.clone().unwrap_or_else(|| default_directory(config));
     let agent = config.map(|config| config.state_directory.clone());
     let is_replica = match &place {
         Some(place) => place.is_replica(&vault).await?,
@@ -222,17 +236,11 @@ async fn prove(arguments: &DrillArguments, outcome: &Outcome) -> anyhow::Result<
     consent::show(outcome);
     let is_newest = arguments.which.is_default()
         || Points::find(vault.chain()).await.is_ok_and(|points| points.is_newest(selected.peek()));
-    let server = ServerProgram::named_or_bundled(arguments.server.as_deref());
     let number = selected.peek().number;
     let request = DrillRequest {
-        selected,
-        sample: arguments.sample,
-        boot_deadline: arguments.boot_deadline,
         record: is_recorded && !is_hiding,
         is_of_older_state: !is_newest,
-        max_age: arguments.max_age,
-        kubernetes: arguments.kubernetes(config),
-        ..DrillRequest::new(number, server, &parent)
+        ..arguments.request(selected, config)
     };
     let total = point::open(&mut vault, request.selected.peek())
         .await
