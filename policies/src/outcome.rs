@@ -32,6 +32,8 @@ pub struct Outcome {
 #[derive(Debug)]
 struct Entry {
     caveat: Caveat,
+    /// Whether the command's own report prints it.
+    is_in_report: bool,
     is_shown: bool,
     is_accepted: bool,
 }
@@ -64,11 +66,13 @@ impl Outcome {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn insert(&self, caveat: Caveat, is_shown: bool) {
+    fn insert(&self, caveat: Caveat, is_in_report: bool) {
         let mut entries = self.entries();
         match entries.iter_mut().find(|entry| entry.caveat == caveat) {
-            Some(entry) => entry.is_shown |= is_shown,
-            None => entries.push(Entry { caveat, is_shown, is_accepted: false }),
+            Some(entry) => entry.is_in_report |= is_in_report,
+            None => {
+                entries.push(Entry { caveat, is_in_report, is_shown: false, is_accepted: false })
+            }
         }
     }
 
@@ -102,7 +106,7 @@ impl Outcome {
     /// The caveats that were not printed yet. From now on they count as printed.
     pub fn show(&self) -> Vec<Caveat> {
         let mut entries = self.entries();
-        let new = entries.iter_mut().filter(|entry| !entry.is_shown);
+        let new = entries.iter_mut().filter(|entry| !entry.is_shown && !entry.is_in_report);
         new.map(|entry| {
             entry.is_shown = true;
             entry.caveat.clone()
@@ -115,11 +119,9 @@ impl Outcome {
     /// # Errors
     /// A caveat that stops the work was not accepted.
     pub fn permit(&self) -> Result<Permit, Refused> {
-        let mut open = Vec::new();
-        for entry in self.entries().iter_mut().filter(|entry| entry.caveat.stops()) {
-            entry.is_accepted |= self.accepts_partial;
-            open.extend((!entry.is_accepted).then(|| entry.caveat.clone()));
-        }
+        let entries = self.entries();
+        let open = entries.iter().filter(|entry| !entry.is_accepted && !self.accepts_partial);
+        let open = Vec::from_iter(open.map(|it| &it.caveat).filter(|it| it.stops()).cloned());
         if open.is_empty() { Ok(Permit(())) } else { Err(Refused(open)) }
     }
 
@@ -130,9 +132,9 @@ impl Outcome {
         }
     }
 
-    /// Whether a change has gone on in spite of this caveat.
-    pub fn was_accepted(&self, caveat: &Caveat) -> bool {
-        self.entries().iter().any(|entry| entry.is_accepted && entry.caveat == *caveat)
+    /// Makes [`Outcome::show`] give again what is more than a note, after a long output.
+    pub fn repeat(&self) {
+        self.entries().iter_mut().for_each(|entry| entry.is_shown &= entry.caveat.is_note());
     }
 
     /// Whether a caveat is more than a note.

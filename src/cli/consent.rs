@@ -27,9 +27,11 @@ impl<'a> Consent<'a> {
     }
 }
 
-/// Prints the caveats that were not printed yet.
-pub(super) fn show(outcome: &Outcome) {
-    outcome.show().iter().for_each(|caveat| errln!("{}", caveat.line()));
+/// Prints the caveats that were not printed yet; whether one is more than a note.
+pub(super) fn show(outcome: &Outcome) -> bool {
+    let new = outcome.show();
+    new.iter().for_each(|caveat| errln!("{}", caveat.line()));
+    new.iter().any(|caveat| !caveat.is_note())
 }
 
 /// Prints the caveats so far, and allows the change. A dry run calls this too, and stops after it.

@@ -132,6 +132,7 @@ pub(crate) struct Contract {
     pub(super) role: Role,
     pub(super) is_json: bool,
     pub(super) is_quiet: bool,
+    pub(super) is_dry_run: bool,
     pub(crate) accepts_partial: bool,
 }
 
@@ -147,6 +148,7 @@ impl Contract {
             role: Role::of(&names.join(" ")).unwrap_or(Role::Changes),
             is_json: has("output", "json"),
             is_quiet: has("quiet", "true"),
+            is_dry_run: has("dry_run", "true") || has("plan_only", "true"),
             accepts_partial: has("accept_partial", "true"),
         }
     }

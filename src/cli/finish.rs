@@ -3,7 +3,7 @@
 use super::contract::{Contract, Role};
 use super::document::{Body, Document, Items};
 use super::output::{self, Stream};
-use super::{describe, failure};
+use super::{consent, describe, failure};
 use holdfast_policies::outcome::{Caveat, Failure, Outcome, Refused};
 use holdfast_restore::plan::shell_line;
 use serde_json::json;
@@ -30,7 +30,11 @@ pub(crate) fn finish(contract: Contract, outcome: &Outcome, ended: anyhow::Resul
     }
 
     let is_refusal = error.as_ref().is_some_and(|error| error.is::<Refused>());
-    let has_warned = print_caveats(outcome, contract.role.changes() && error.is_none());
+    // The steps of a change may have pushed the plan's caveats off the screen.
+    if contract.role.changes() && !contract.is_dry_run && error.is_none() {
+        outcome.repeat();
+    }
+    let has_warned = consent::show(outcome);
     // What a command has changed stays, whether or not anybody could read of it.
     let lost = output::stdout_failure().filter(|_| contract.is_json || !contract.role.changes());
     if let Some(lost) = lost.filter(|_| code == 0 || has_failed_to_write) {
@@ -59,16 +63,6 @@ pub(crate) fn finish(contract: Contract, outcome: &Outcome, ended: anyhow::Resul
         (_, Some(message)) => errln!("holdfast: {message}"),
     }
     code
-}
-
-/// Prints the new caveats; whether one is more than a note. With `repeats`, those that were
-/// accepted before a long output are printed again.
-fn print_caveats(outcome: &Outcome, repeats: bool) -> bool {
-    let new = outcome.show();
-    let mut all = outcome.caveats();
-    all.retain(|caveat| new.contains(caveat) || repeats && outcome.was_accepted(caveat));
-    all.iter().for_each(|caveat| errln!("{}", caveat.line()));
-    all.iter().any(|caveat| !caveat.is_note())
 }
 
 /// `failure`: its kind and message, unless the exit code is 0. Fails if a list cannot be read.

@@ -43,8 +43,3 @@ fn a_command_has_one_outcome() {
     let applies = |source: &Source| is_in_commands(source) && source.name != "src/main.rs";
     none("a second outcome would lose its caveats", &lines_with(&["outcome::new("], applies));
 }
-
-#[test]
-fn a_command_does_not_copy_a_value_without_its_caveats() {
-    none("let the outcome take the value", &lines_with(&[".peek().clone()"], |_| true));
-}

@@ -67,6 +67,8 @@ fn a_caveat_is_shown_once_and_has_stable_json() {
     let outcome = with(Kind::LogHole);
     outcome.add(Kind::LogHole, "text");
     assert_eq!((outcome.show().len(), outcome.show().len()), (1, 0));
+    outcome.repeat();
+    assert_eq!(outcome.show().len(), 1);
     assert_eq!(
         serde_json::to_string(&outcome.caveats()).unwrap(),
         r#"[{"kind":"log_hole","weight":"loss","stops":true,"text":"text"}]"#

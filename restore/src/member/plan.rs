@@ -253,6 +253,16 @@ impl RestorePlan {
         request: &RestoreRequest,
         host: &Host,
     ) -> Result<Noted<RestorePlan>, PlanError> {
+        let plan = RestorePlan::for_node(snapshot, request, host)?;
+        Ok(Noted::new(plan).with(print::startup_problems(&host.place, request)))
+    }
+
+    /// The plan for a recovery, in which the node's own settings name the directories.
+    pub(crate) fn for_node(
+        snapshot: &PlannedSnapshot<'_>,
+        request: &RestoreRequest,
+        host: &Host,
+    ) -> Result<RestorePlan, PlanError> {
         let PlannedSnapshot { vault, selected, facts, high_water, size } = snapshot;
         let target = target(request, facts)?;
         check_data_version(facts, target)?;
@@ -283,11 +293,10 @@ impl RestorePlan {
         }
         // The size is an estimate. The result has the caveat if the quota is too small.
         notes.extend(quota.caveat(size.database_bytes).map(|caveat| caveat.text().to_owned()));
-        let caveats = print::startup_problems(&place, request);
         let kubelet = joining::kubelet(request, &member, &place);
         let joining = Joining::make(&member, &facts.members, &request.tls);
         let moved_aside = place.occupied.then(|| place.aside(host.now_ms));
-        let plan = RestorePlan {
+        Ok(RestorePlan {
             vault: (*vault).to_owned(),
             snapshot: selected.number,
             reason: selected.reason.clone(),
@@ -317,8 +326,7 @@ impl RestorePlan {
             command,
             kubelet,
             joining,
-        };
-        Ok(Noted::new(plan).with(caveats))
+        })
     }
 
     /// The new single-member cluster.

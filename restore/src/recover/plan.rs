@@ -304,9 +304,7 @@ impl Survey {
         };
         let (vault, selected, size) = (vault.store().address(), &self.selected, self.state.size());
         let snapshot = PlannedSnapshot { vault, selected, facts: &facts, high_water, size };
-        // Its caveats are for an operator who starts the member. Here the node's own settings name
-        // the directories, and `caveats_of_change` has the quota.
-        Ok(RestorePlan::make(&snapshot, &request, &host).map_err(failed)?.peek().clone())
+        RestorePlan::for_node(&snapshot, &request, &host).map_err(failed)
     }
 
     fn steps(
