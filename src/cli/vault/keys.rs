@@ -244,3 +244,17 @@ fn note_left_out(report: &RewrapReport, outcome: &Outcome) {
         outcome.add(Kind::DataKeyLost, text);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rewrap_falls_short_only_if_it_skips_a_key_that_can_be_opened() {
+        let outcome = Outcome::new(false);
+        note_left_out(&RewrapReport { lost: 1, ..RewrapReport::default() }, &outcome);
+        assert!(!outcome.falls_short());
+        note_left_out(&RewrapReport { locked: 1, ..RewrapReport::default() }, &outcome);
+        assert!(outcome.falls_short());
+    }
+}
