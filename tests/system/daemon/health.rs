@@ -236,6 +236,9 @@ async fn a_failed_drill_outlasts_its_report_and_a_page_without_keys_is_not_green
     let (etcd, site) = cluster().await;
     let flags = cause(Fault::KeyFile, &etcd, &site).await;
     let simple = format!("drill --report {}", site.path("page.html").display());
+    assert!(!on_vault(&site, &simple).await.succeeded);
+    assert!(std::fs::read_to_string(site.path("page.html")).unwrap().contains("verdict bad"));
+    assert!(on_vault(&site, "status --accept keys-elsewhere").await.succeeded);
     assert!(
         printed(&site, &simple)
             .await
