@@ -3,7 +3,6 @@
 
 use crate::sources::options_of_vault;
 use holdfast_core::record::KeyValue;
-use holdfast_policies::outcome::Outcome;
 use holdfast_restore::browse::diff::{Change, diff};
 use holdfast_restore::browse::{KeyEntry, Listing, Values, get, list};
 use holdfast_restore::fetch;
@@ -340,5 +339,5 @@ fn select_in(
     chain: &holdfast_vault::chain::Chain,
     selector: Selector,
 ) -> Result<holdfast_restore::select::Selected, holdfast_restore::select::SelectError> {
-    Ok(Outcome::new(false).take(fetch::select_in(chain, selector)?))
+    Ok(holdfast_policies::outcome::Outcome::new(false).take(fetch::select_in(chain, selector)?))
 }
