@@ -29,6 +29,7 @@ macro_rules! errln {
 }
 
 static IS_STDOUT_TAKEN: AtomicBool = AtomicBool::new(false);
+static IS_STDOUT_RESERVED: AtomicBool = AtomicBool::new(false);
 static HAS_DATA: AtomicBool = AtomicBool::new(false);
 static STDOUT_FAILURE: OnceLock<io::Error> = OnceLock::new();
 static HELD: Mutex<Option<Held>> = Mutex::new(None);
@@ -115,16 +116,18 @@ pub(crate) fn release() {
     parts.iter().for_each(|(stream, bytes)| stream.put(bytes));
 }
 
-/// Sends text for people to standard error from now on.
+/// Keeps standard output for a document. Text for people goes to standard error from now on.
 pub(super) fn reserve_stdout() {
+    IS_STDOUT_RESERVED.store(true, Ordering::Relaxed);
     IS_STDOUT_TAKEN.store(true, Ordering::Relaxed);
 }
 
 /// Whether a file's name is `-`, which means standard output. Text then goes to standard error.
 pub(super) fn takes_stdout(file: &Path) -> anyhow::Result<bool> {
     let is_stdout = file == Path::new("-");
-    let was_taken = IS_STDOUT_TAKEN.fetch_or(is_stdout, Ordering::Relaxed);
-    anyhow::ensure!(!is_stdout || !was_taken, "give - only once, and not with `-o json`");
+    let is_reserved = IS_STDOUT_RESERVED.load(Ordering::Relaxed);
+    anyhow::ensure!(!is_stdout || !is_reserved, "give either - or `-o json`");
+    IS_STDOUT_TAKEN.fetch_or(is_stdout, Ordering::Relaxed);
     Ok(is_stdout)
 }
 

@@ -154,7 +154,7 @@ impl RevertArguments {
                 outcome.add(Kind::EarlierState, text);
             }
         }
-        let selected = which.select(vault.chain()).await?;
+        let selected = which.select_whole(vault).await?;
         if selected.obstacle().is_some() && !which.is_numbered() {
             let revision = revision(vault, selected.peek());
             errln!(

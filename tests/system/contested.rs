@@ -178,7 +178,13 @@ async fn member_with_two_urls_has_one_vote() {
     assert!(output.contains("no majority among 3 members"), "{output}");
     assert!(output.contains("differ, and there is no majority"), "{output}");
     assert_eq!(contested_results(&site).await, [""], "the members are asked after the commit");
-    assert_value_is_restored(&site, "contested").await;
+    let file = site.path("contested.db").display().to_string();
+    let export = site.run(&site.on_vault(&["vault", "export", "--to", &file])).await;
+    assert!(export.code == 3 && export.err.contains("had different data"), "{}", export.err);
+    assert_eq!(
+        site.succeed(&["get", "/registry/pods/a", "--file", &file]).await.out.as_bytes(),
+        VALUE
+    );
 }
 
 /// The damaged member still returns a normal status.

@@ -1,7 +1,7 @@
 //! What a backup leaves out is said: keys of the v2 API, and revisions that the database has lost.
 
 use crate::daemon::logged::{prepare, put, reconfigure, write};
-use crate::daemon::recorded::{MEMBER, json, messages, on_vault};
+use crate::daemon::recorded::{MEMBER, json, messages, on_vault, warnings};
 use holdfast_peers::{any_etcd, program, run};
 use holdfast_tests::etcd::{Etcd, Options};
 use holdfast_tests::pki::Pki;
@@ -110,12 +110,13 @@ async fn revisions_that_a_database_has_lost_are_an_alarm_and_fail_a_drill() {
     let export = format!("vault export --to {}", site.path("export.db").display());
     let plan = format!("restore --dry-run {MEMBER} --data-dir {}", site.path("plan").display());
     for line in [export, plan] {
-        let said = messages(&on_vault(&site, &line).await);
-        let last = said.lines().rfind(|line| !line.is_empty()).unwrap();
-        assert!(last.starts_with("WARNING: this is revision 2, but snapshot"), "{said}");
+        let output = on_vault(&site, &line).await;
+        let said = warnings(&output);
+        assert!(output.code == 1 && said.contains("has later writes"), "{}", messages(&output));
     }
     let data_dir = site.path("restored");
-    let line = format!("restore --snapshot latest {MEMBER} --data-dir {}", data_dir.display());
+    let lacking = site.snapshots().await.pop().unwrap()["number"].clone();
+    let line = format!("restore --snapshot {lacking} {MEMBER} --data-dir {}", data_dir.display());
     let restore = on_vault(&site, &line).await;
     assert!(restore.succeeded && restore.out.contains(LOST), "{}", restore.out);
 

@@ -197,7 +197,8 @@ async fn a_sheet_supplies_the_address_and_its_fingerprint_is_checked() {
             output.status.success() == opens && (opens || told.contains("fingerprint")),
             "{told}"
         );
-        let named = site.succeed(&["snapshots", "--from", site.url(), "--keys", &sheet]).await;
+        let named = site.run(&["snapshots", "--from", site.url(), "--keys", &sheet]).await;
+        assert_eq!(named.code, if opens { 0 } else { 3 }, "{}", named.err);
         assert_eq!(named.err.contains("not the cluster of the recovery sheet"), !opens);
     }
 }

@@ -57,10 +57,9 @@ pub(super) async fn run(arguments: &DiffArguments, outcome: &Outcome) -> anyhow:
     let open_ended = [&arguments.first, &arguments.second].into_iter();
     let open_ended = open_ended.min_by_key(|point| (point.answers().len(), point.has_time()));
     let source = arguments.source.open(open_ended.unwrap_or(&arguments.second), outcome).await?;
-    let chain = source.vault.chain();
     let points = [
-        outcome.take(arguments.first.select(chain).await?),
-        outcome.take(arguments.second.select(chain).await?),
+        arguments.first.read(&source.vault, outcome).await?,
+        arguments.second.read(&source.vault, outcome).await?,
     ];
     let states =
         [source.state(&points[0], &selection).await?, source.state(&points[1], &selection).await?];

@@ -54,7 +54,7 @@ pub(super) async fn run(arguments: &GetArguments, outcome: &Outcome) -> anyhow::
     let mut selection = arguments.scope.selection(&arguments.objects, Some("default"))?;
     selection.fields = arguments.field_selector.clone().unwrap_or_default();
     let source = arguments.source.open(&arguments.which, outcome).await?;
-    let selected = outcome.take(arguments.which.select(source.vault.chain()).await?);
+    let selected = arguments.which.read(&source.vault, outcome).await?;
     let state = source.state(&selected, &selection).await?;
     if arguments.which.is_default() {
         source.warn_if_old(state.time_ms, outcome);

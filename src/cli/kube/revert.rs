@@ -147,7 +147,7 @@ impl Subject<'_> {
         if newest.is_some_and(|newest| which.reaches_beyond(newest)) {
             cluster.wait_for_log(&mut self.source, client, *wait).await?;
         }
-        Ok(Some(outcome.take(which.select(self.source.vault.chain()).await?)))
+        Ok(Some(outcome.take(which.select_whole(&self.source.vault).await?)))
     }
 
     /// The version before the last edit, if the backup has all versions since.

@@ -58,7 +58,7 @@ impl Drop for Temporary {
 
 async fn read(arguments: &ServeArguments, outcome: &Outcome) -> anyhow::Result<State> {
     let source = arguments.source.open(&arguments.which, outcome).await?;
-    let selected = outcome.take(arguments.which.select(source.vault.chain()).await?);
+    let selected = arguments.which.read(&source.vault, outcome).await?;
     let state = source.state(&selected, &Selection::default()).await?;
     if arguments.which.is_default() {
         source.warn_if_old(state.time_ms, outcome);

@@ -23,7 +23,7 @@ use holdfast_restore::objects::search::{Search, SearchError, When};
 use holdfast_restore::past::Past;
 use holdfast_restore::point::{Points, lost_head};
 use holdfast_restore::text;
-use holdfast_vault::chain::Chain;
+use holdfast_vault::Vault;
 use serde_json::json;
 use std::cell::Cell;
 use std::time::Duration;
@@ -117,8 +117,8 @@ enum LostVolumes {
 }
 
 impl UndeleteArguments {
-    async fn when(&self, chain: &Chain, outcome: &Outcome) -> anyhow::Result<When> {
-        self.which.refuse_future(chain).await?;
+    async fn when(&self, vault: &Vault, outcome: &Outcome) -> anyhow::Result<When> {
+        self.which.refuse_future(vault.chain()).await?;
         Ok(match (self.since, self.deletion) {
             (Some(since_ms), _) => {
                 let until_ms = self.until.unwrap_or_else(now_ms);
@@ -129,10 +129,10 @@ impl UndeleteArguments {
             }
             (None, Some(revision)) if self.which.is_default() => When::Deletion(revision),
             (None, Some(revision)) => {
-                When::DeletionIn(revision, outcome.take(self.which.select(chain).await?).into())
+                When::DeletionIn(revision, self.which.read(vault, outcome).await?.into())
             }
             (None, None) if self.which.is_default() => When::Last,
-            (None, None) => When::Moment(outcome.take(self.which.select(chain).await?).into()),
+            (None, None) => When::Moment(self.which.read(vault, outcome).await?.into()),
         })
     }
 
@@ -195,7 +195,7 @@ pub(super) async fn run(
     let search = Search {
         selection: &selection,
         helm_release: arguments.helm_release.clone(),
-        when: arguments.when(chain, outcome).await?,
+        when: arguments.when(&source.vault, outcome).await?,
         past: Past::new(chain, &points, Some(reader)),
         reader,
         outcome,

@@ -58,7 +58,7 @@ async fn a_shorter_history_does_not_get_the_rest_of_the_lost_one() {
     assert_eq!(printed(&site, "get a --revision 3").await, "new");
     let lost = on_vault(&site, "get a --revision 6").await;
     assert_eq!(lost.out, "lost");
-    assert!(lost.err.contains("WARNING: this is revision 6 of an earlier history"));
+    assert!(lost.err.contains("Note: this is revision 6 of an earlier history"));
 }
 
 #[tokio::test]

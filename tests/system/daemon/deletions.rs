@@ -163,7 +163,7 @@ async fn a_prefix_goes_back_to_the_beginning_of_its_last_series_of_deletions() {
 }
 
 #[tokio::test]
-async fn a_deletion_whose_beginning_cannot_be_seen_gets_a_warning() {
+async fn a_deletion_whose_beginning_cannot_be_seen_gets_a_note() {
     let mut log = Recorded::start().await;
     for value in ["k8s:enc:aesgcm:v1:key:one", "k8s:enc:aesgcm:v1:key:two"] {
         log.write([put("/registry/secrets/a/b", value, 0)]).await;
@@ -172,14 +172,14 @@ async fn a_deletion_whose_beginning_cannot_be_seen_gets_a_warning() {
     for option in ["--before-delete /registry/secrets/a/b", "--before-delete-prefix /registry/"] {
         let plan = on_vault(&log.site, &plan(&log.site, option)).await;
         assert_eq!(planned_revision(&plan), 4);
-        assert!(warnings(&plan).contains("has encrypted the value"), "{}", messages(&plan));
+        assert!(caveats(&plan).contains("has encrypted the value"), "{}", messages(&plan));
     }
 }
 
-/// The planned revision and the warnings.
+/// The planned revision and the caveats.
 async fn warned(site: &Site, options: &str) -> (i64, String) {
     let plan = on_vault(site, &plan(site, options)).await;
-    (planned_revision(&plan), warnings(&plan))
+    (planned_revision(&plan), caveats(&plan))
 }
 
 #[tokio::test]

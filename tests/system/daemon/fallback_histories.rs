@@ -410,14 +410,15 @@ impl History {
         self.chains.push(Chain { id, writes: self.in_cluster.clone(), ..Chain::default() });
     }
 
-    /// The last lines of an export, which say what may hold more.
+    /// Why an export refuses: what may hold more.
     async fn objections(&self, options: &str) -> String {
         let file = self.site.path("exported.db");
         let line = format!("vault export --to {}{options}", file.display());
         let output = configured(&self.site, &line).await;
-        assert!(output.succeeded, "{}", output.err);
-        fs::remove_file(file).unwrap();
-        output.err.lines().filter(|line| line.contains("this is revision")).collect()
+        let objections = super::recorded::warnings(&output);
+        assert_eq!(output.succeeded, objections.is_empty(), "{}", output.err);
+        assert_eq!(fs::remove_file(file).is_ok(), output.code != 1, "{}", output.err);
+        objections
     }
 
     async fn check_export(&self) {

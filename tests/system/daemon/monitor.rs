@@ -206,7 +206,8 @@ async fn keys_are_read_from_the_log_after_a_broken_snapshot() {
     {
         let got = on_vault(&log.site, format!("get key {point}").trim()).await;
         assert_eq!(got.out.trim(), value, "{point}: {}", messages(&got));
-        assert!(warnings(&got).contains("is broken"), "{point}");
+        assert!(caveats(&got).contains("is broken"), "{point}");
+        assert_eq!(got.code, if point == by_revision { 0 } else { 3 }, "{point}");
     }
 }
 

@@ -92,7 +92,7 @@ async fn a_log_of_twice_the_quota_is_restored_and_exported_within_it() {
     let used = restored.status().await.db_size_in_use as f64;
     assert!(used <= 1.1 * in_use, "{used} bytes, and the source had {in_use}");
     assert!((0.8..1.25).contains(&(planned / used)), "{used} bytes: {plan}");
-    assert!(!plan.contains("WARNING"), "{plan}");
+    assert!(!plan.contains("the database has"), "{plan}");
     assert!(can_read(&restored, compacted).await && !can_read(&restored, compacted - 1).await);
 
     assert_fits(&exported(&site, "exported", &[]).await, &state).await;
@@ -118,9 +118,9 @@ async fn the_plan_warns_when_the_log_brings_the_database_near_the_quota() {
         agent.stored(revision).await;
     }
     let full = on_vault(&site, &plan(&site, "-v")).await.out;
-    assert!(full.contains("WARNING: the database has 3."), "{full}");
+    assert!(full.contains("note         the database has 3."), "{full}");
     assert!(full.contains("the source's quota is 4.0 MiB"), "{full}");
     assert!(full.contains(&format!("--quota-backend-bytes {}", 2 * QUOTA_BYTES)), "{full}");
     let half = on_vault(&site, &plan(&site, "-v --revision 82")).await.out;
-    assert!(half.contains("database     about") && !half.contains("WARNING"), "{half}");
+    assert!(half.contains("database     about") && !half.contains("the database has"), "{half}");
 }

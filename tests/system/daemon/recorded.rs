@@ -197,6 +197,12 @@ pub(crate) fn warnings(output: &CommandOutput) -> String {
     output.err.lines().filter(|line| line.starts_with("WARNING: ")).collect::<Vec<_>>().join("\n")
 }
 
+/// The warnings and the notes of a command.
+pub(crate) fn caveats(output: &CommandOutput) -> String {
+    let is_caveat = |line: &&str| line.starts_with("WARNING: ") || line.starts_with("Note: ");
+    output.err.lines().filter(is_caveat).collect::<Vec<_>>().join("\n")
+}
+
 /// The size at the start of a text, such as `1.5 MiB`.
 pub(crate) fn size(text: &str) -> f64 {
     let mut words = text.split_whitespace();

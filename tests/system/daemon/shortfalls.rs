@@ -14,11 +14,11 @@ use holdfast_tests::site::Site;
 
 const MINUTE_MS: i64 = 60_000;
 
-/// The value of `key` at a time, and the warnings about it.
+/// The value of `key` at a time, and the caveats about it.
 async fn value_at(site: &Site, time_ms: i64) -> (String, String) {
     let got = on_vault(site, &format!("get key --time {}", moment(time_ms))).await;
-    assert!(got.succeeded, "{}", messages(&got));
-    (got.out.clone(), warnings(&got))
+    assert_eq!(got.code, if warnings(&got).is_empty() { 0 } else { 3 }, "{}", messages(&got));
+    (got.out.clone(), caveats(&got))
 }
 
 #[tokio::test]
@@ -44,7 +44,7 @@ async fn a_time_at_which_no_agent_ran_names_the_revisions_in_doubt() {
     let (value, warning) = value_at(&site, unfollowed_ms).await;
     assert!(value == "followed" && warning.contains("Revisions 5 to 6"), "{value}: {warning}");
     let plan = on_vault(&site, &plan(&site, &format!("--time {}", moment(unfollowed_ms)))).await;
-    assert!(plan.out.contains("WARNING: no agent followed etcd"), "{}", plan.out);
+    assert!(plan.code == 1 && warnings(&plan).contains("no agent followed etcd"), "{}", plan.err);
 }
 
 /// Otherwise `--time` would select it for a moment before some of its writes.
@@ -199,7 +199,8 @@ async fn a_newer_state_in_another_store_is_named() {
     for line in
         [plan(site, ""), plan(site, "--revision 4"), plan(site, "--before-delete key"), export]
     {
-        assert!(warned(site, &line).await.contains(&advice), "{line}");
+        let output = configured(site, &line).await;
+        assert!(output.code == 1 && messages(&output).contains(&advice), "{line}");
     }
     assert_eq!(warned(site, &plan(site, "--revision 3")).await, "");
     std::fs::rename(replica.path("vault"), replica.path("away")).unwrap();
@@ -231,7 +232,7 @@ async fn revisions_in_the_spool_are_named_and_the_advice_stores_them() {
     let restore = plan(&site, "");
     let short = configured(&site, &restore).await;
     assert_eq!(planned_revision(&short), 3);
-    assert!(short.out.contains("WARNING: the agent's spool on this machine"), "{}", short.out);
+    assert!(short.code == 1 && warnings(&short).contains("the agent's spool on"), "{}", short.err);
     let _agent = super::running::Agent::start(&site, &[]);
     holdfast_tests::workload::eventually(async || {
         let plan = configured(&site, &restore).await;

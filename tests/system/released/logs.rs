@@ -143,7 +143,7 @@ async fn two_epochs_and_a_spool_are_continued() {
 #[tokio::test]
 async fn objects_of_an_old_backup_are_read_with_a_warning() {
     let site = unpack("f914213-epochs");
-    let warning = "WARNING: the backup's newest state is from";
+    let warning = "Note: the backup's newest state is from";
     for (line, is_warned) in [
         ("kube get ns", true),
         ("kube log ns/default", true),

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use holdfast_kube::deletions::{Distance, Mark, Pause, Timeline, Trace, choice};
+use holdfast_kube::deletions::{Break, Distance, Mark, Pause, Timeline, Trace, choice};
 use holdfast_policies::outcome::{Caveat, Kind, Noted};
 use holdfast_vault::log::Writes;
 
@@ -98,26 +98,42 @@ impl Points<'_> {
             )
         }));
         let doubts = doubts.into_iter().map(|text| Caveat::new(Kind::DeletionUncertain, text));
+        let selected = selected.with(limits(&past, began, last.ended, is_prefix));
         Ok(selected.with(doubts).with(encrypted(&series)).with(lost_head(self.chain).await))
     }
 }
 
 /// What may hide a later deletion than the write `last`, or an earlier beginning of a series.
 fn doubts(past: &Past<'_>, series: &[&Trace], last: Mark, is_prefix: bool) -> Vec<String> {
-    let (began, first) = (series[0].began, past.breaks.first);
+    let began = series[0].began;
     let is_near =
         |state: Mark| is_prefix && Pause::KEY_SERIES.distance(state, began) != Distance::Far;
     let near =
         past.gap_warning(|one| one.resumes <= last && (is_near(one.resumes) || one.from == began));
-    let near = near.into_iter().chain(past.beginning(0).filter(|_| is_near(first)));
-    let later = past.gap_warning(|one| one.resumes > last && one.resumes.revision > 2);
     let mut doubts = past.damage();
     doubts.extend(near.map(|what| format!("{what}; the deletion may have begun there")));
-    doubts.extend(later.map(|what| format!("{what}; a later deletion may be among them")));
+    doubts.extend(later_deletion(past, last, true));
     let lacking = "the backup lacks earlier writes, so the deletion may have begun earlier";
     let mut versions = series.iter().filter_map(|trace| trace.version.as_ref());
     doubts.extend(versions.any(|it| it.number > 1 && it.is_going).then(|| lacking.to_owned()));
     doubts
+}
+
+/// Says if writes after `last` are missing: inside the log's window if `is_hole`, else outside.
+fn later_deletion(past: &Past<'_>, last: Mark, is_hole: bool) -> Option<String> {
+    let is_later = |one: &Break| one.resumes > last && one.resumes.revision > 2;
+    let later = past.gap_warning(|one| is_later(one) && past.is_hole(one) == is_hole)?;
+    Some(format!("{later}; a later deletion may be among them"))
+}
+
+/// What the vault was never set up to record: the time before it, and that between its snapshots.
+fn limits(past: &Past<'_>, began: Mark, last: Mark, is_prefix: bool) -> Vec<Caveat> {
+    let is_near =
+        is_prefix && Pause::KEY_SERIES.distance(past.breaks.first, began) != Distance::Far;
+    let before = past.beginning(0).filter(|_| is_near);
+    let before = before.map(|what| format!("{what}; the deletion may have begun there"));
+    let all = before.into_iter().chain(later_deletion(past, last, false));
+    all.map(|text| Caveat::new(Kind::SnapshotsOnly, text)).collect()
 }
 
 fn encrypted(series: &[&Trace]) -> Option<Caveat> {
