@@ -1,8 +1,9 @@
-//! The kinds of the errors of vaults, of etcd and of the agent.
+//! The kinds of the errors of vaults, of etcd and of a backup.
 //!
 //! A variant with `#[error(transparent)]` hides its content from the chain of causes, so each such
 //! variant is followed by hand.
 
+use crate::config::ConfigError;
 use crate::config::credentials::CredentialsError;
 use crate::etcd::stream::SourceError;
 use crate::etcd::survey::ConnectError;
@@ -10,7 +11,6 @@ use crate::snapshot::RoundError;
 use crate::snapshot::changes::ChangesError;
 use crate::snapshot::import::{ImportError, Problem};
 use crate::vaults::OpenError;
-use crate::{AgentError, ConfigError};
 use holdfast_api::client::ClientError;
 use holdfast_policies::outcome::{Failed, Failure, Refused};
 use holdfast_vault::access::AccessError;
@@ -48,7 +48,6 @@ pub fn of_cause(cause: &(dyn Error + 'static)) -> Option<Failure> {
         .or_else(|| cause.downcast_ref().map(of_client))
         .or_else(|| cause.downcast_ref().map(of_connect))
         .or_else(|| cause.downcast_ref().and_then(of_round))
-        .or_else(|| cause.downcast_ref().and_then(of_agent))
 }
 
 fn of_store(error: &StoreError) -> Option<Failure> {
@@ -228,14 +227,6 @@ pub(crate) fn of_round(error: &RoundError) -> Option<Failure> {
         E::Waiting { .. } | E::NothingStored { .. } | E::ReliefWaits { .. } => {
             Some(Failure::WrongKey)
         }
-        _ => None,
-    }
-}
-
-fn of_agent(error: &AgentError) -> Option<Failure> {
-    match error {
-        AgentError::Job { kind, .. } => Some(*kind),
-        AgentError::Refused(_) => Some(Failure::Refused),
         _ => None,
     }
 }

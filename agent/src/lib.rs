@@ -14,6 +14,7 @@
 //! | [`log`] | follows every revision |
 //! | `stores` | keeps the replicas and the node's files, and watches what each store can restore |
 //! | [`snapshot`] | one round, from its plan to a verified snapshot |
+//! | [`failure`] | gives each of the errors above its kind |
 //! | `care` | examines the running etcd, and reclaims its space |
 //! | [`daemon`] | decides what runs when, and runs it |
 //!

@@ -22,7 +22,7 @@ const PARENT: &str = "HOLDFAST_RUN_PARENT";
 /// The pause before a child that has failed is started again.
 pub(crate) const RESTART_PAUSE: Duration = Duration::from_secs(3);
 
-/// Runs the member until SIGTERM or SIGINT. Returns 0 if the member's process has ended well, else 1.
+/// Runs the member until SIGTERM or SIGINT. Returns 0 if it has ended well, else 1.
 ///
 /// # Errors
 /// Its directories or ports cannot be used.

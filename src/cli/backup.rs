@@ -24,8 +24,7 @@ const NO_RESULT: &str = "holdfast_agent::daemon::jobs::round=off,holdfast_agent:
 #[command(
     after_help = "Without --to, this is `holdfast agent --once`: it uses the configuration, \
     and asks the agent if that runs. With --to, it uses neither, keeps its state in \
-    ~/.local/state/holdfast, and leaves old snapshots to `holdfast vault prune`. Exit code 3: \
-    the snapshot is stored, but falls short."
+    ~/.local/state/holdfast, and leaves old snapshots to `holdfast vault prune`."
 )]
 pub(crate) struct BackupArguments {
     /// Create the vault if there is none, and for a new vault a missing key file

@@ -1,4 +1,4 @@
-//! What each command promises to scripts: its exit codes, and the options that all of its kind have.
+//! What each command promises to scripts: its exit codes, and the options of its kind.
 
 use clap::{Arg, ArgMatches, Args, Command, ValueEnum};
 use holdfast_policies::outcome::Codes;

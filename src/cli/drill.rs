@@ -34,9 +34,6 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// Arguments of `holdfast drill`.
 #[derive(Args)]
-#[command(
-    after_help = "Exit code 0: the drill has passed, and nothing was found lacking. 1: otherwise."
-)]
 pub(crate) struct DrillArguments {
     #[command(flatten)]
     backup: InputArguments,

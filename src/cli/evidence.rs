@@ -41,8 +41,8 @@ impl Witnesses {
             }
             let text = format!(
                 "the vault was rolled back: it lacks commit {} with revision {}, which {} records. \
-                 `holdfast vault copy` brings a newer copy back; if there is none, stop the agent and \
-                 remove that file",
+                 `holdfast vault copy` brings a newer copy back; if there is none, stop the agent \
+                 and remove that file",
                 witness.number,
                 witness.high_water_revision,
                 directory.join("agent.json").display()

@@ -4,6 +4,7 @@
 //! `#[error(transparent)]` is followed by hand.
 
 use super::output;
+use holdfast_agent::AgentError;
 use holdfast_policies::outcome::Failure;
 use holdfast_restore::browse::BrowseError;
 use holdfast_restore::check::CheckError;
@@ -43,6 +44,7 @@ pub(super) fn reword(
 
 fn of_cause(cause: &(dyn Error + 'static)) -> Option<Failure> {
     holdfast_agent::failure::of_cause(cause)
+        .or_else(|| cause.downcast_ref().and_then(of_agent))
         .or_else(|| cause.is::<SelectError>().then_some(Failure::NotFound))
         .or_else(|| cause.is::<KeyFileError>().then_some(Failure::Configuration))
         .or_else(|| cause.downcast_ref().and_then(of_io))
@@ -61,6 +63,14 @@ fn of_cause(cause: &(dyn Error + 'static)) -> Option<Failure> {
         .or_else(|| cause.downcast_ref().and_then(of_recover))
         .or_else(|| cause.downcast_ref().and_then(of_grow))
         .or_else(|| cause.downcast_ref().and_then(of_rescue))
+}
+
+fn of_agent(error: &AgentError) -> Option<Failure> {
+    match error {
+        AgentError::Job { kind, .. } => Some(*kind),
+        AgentError::Refused(_) => Some(Failure::Refused),
+        _ => None,
+    }
 }
 
 fn of_io(error: &io::Error) -> Option<Failure> {

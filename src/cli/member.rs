@@ -3,7 +3,6 @@
 use super::consent::{self, Consent};
 use super::document::Document;
 use super::point::{ahead_of_clock, parse_past_time, refuse_future};
-
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
 use holdfast_agent::Config;

@@ -109,7 +109,7 @@ async fn compare(
 }
 
 /// While an agent runs, each log object passes the spool, and reaches the stores at different
-/// times. So what is ahead counts only if the vault does not get it soon. Says if the state changed.
+/// times. So what is ahead counts only if the vault does not get it soon. True if it has got more.
 #[holdfast_vault::boxed(?Send)]
 async fn catch_up(vault: &Vault, collected: &mut Collected) -> bool {
     let Collected { state, all, .. } = collected;

@@ -6,9 +6,6 @@ use super::consent::{self, Consent};
 use super::document::Document;
 use super::failure;
 use super::{now_ms, runtime};
-use holdfast_policies::outcome::{Kind, Outcome};
-use serde_json::json;
-
 use anyhow::{Context, anyhow};
 use clap::Args;
 use holdfast_agent::care::reclaim::{Backup, Error, Plan, Reclaim};
@@ -16,7 +13,9 @@ use holdfast_agent::daemon::run::once_for_reclaim;
 use holdfast_agent::report::state::Lock;
 use holdfast_agent::snapshot::RoundReport;
 use holdfast_agent::{Config, Parts, vaults};
+use holdfast_policies::outcome::{Kind, Outcome};
 use holdfast_vault::agents;
+use serde_json::json;
 
 const NO_VAULT: &str =
     "without a vault there is no backup, and during NOSPACE no lock against other runs";

@@ -6,11 +6,9 @@ use super::access::{VaultArguments, VaultPlace};
 use super::consent::{self, Consent, ask};
 use super::document::Document;
 use super::output::Stream;
-
 use super::point::parse_past_time;
 use super::source::SourceArguments;
 use super::{failure, now_ms, runtime};
-
 use anyhow::{bail, ensure};
 use clap::Args;
 use holdfast_agent::Config;
@@ -88,7 +86,6 @@ pub(crate) struct RecoverArguments {
     /// another CA than the data
     #[arg(long)]
     accept_missing_keys: bool,
-
     #[command(flatten)]
     source: SourceArguments,
 }
@@ -105,7 +102,6 @@ pub(crate) struct FilesArguments {
     /// Look, check and print the plan, and change nothing
     #[arg(long)]
     dry_run: bool,
-
     #[command(flatten)]
     vault: VaultArguments,
 }
@@ -139,7 +135,7 @@ pub(super) fn restore_files(
 struct Run<'a> {
     arguments: &'a RecoverArguments,
     outcome: &'a Outcome,
-    /// The vault's caveats that matter only if its state is restored, until a plan has weighed them.
+    /// The vault's caveats that matter only if its state is restored, until a plan weighs them.
     unweighed: Vec<Caveat>,
     report: Value,
     began_ms: i64,

@@ -10,6 +10,7 @@ use clap::{Arg, Args, Command, CommandFactory};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+const SCRIPTS: &str = "Scripts";
 const NOTICE: &str = "<!-- Generated from the code by `make reference`. -->\n";
 
 /// The name and the text of each page.
@@ -35,7 +36,7 @@ fn commands() -> String {
     let mut page = Page { text: text.to_owned(), explained: BTreeMap::new() };
     let shared = [
         LogArguments::augment_args(Command::new("Logging")),
-        ScriptArguments::augment_args(Command::new("Scripts")),
+        ScriptArguments::augment_args(Command::new(SCRIPTS)),
         FileArgument::augment_args(VaultArguments::augment_args(Command::new("Source"))),
         PointArguments::augment_args(Command::new("Point in time")),
         EtcdArguments::augment_args(Command::new("Connection")),
@@ -73,6 +74,10 @@ impl Page {
         let (mut rows, mut others) = (String::new(), BTreeMap::<_, Vec<_>>::new());
         for argument in command.get_arguments().filter(|argument| !argument.is_hide_set()) {
             let row = row(argument);
+            // Most commands get these by their role, which the page does not show.
+            if self.explained.get(&row).is_some_and(|place| place == SCRIPTS) {
+                continue;
+            }
             match (self.explained.get(&row), argument.get_long()) {
                 (Some(place), Some(long)) => {
                     others.entry(place.clone()).or_default().push(format!("`--{long}`"));

@@ -3,6 +3,7 @@
 pub(crate) mod member;
 
 use super::consent::{self, Consent};
+use super::document::Document;
 use super::output::Stream;
 use super::point::take_state;
 use super::progress::Progress;
@@ -21,8 +22,6 @@ use holdfast_restore::select::Selected;
 use holdfast_restore::server::{ServerProgram, version_of};
 use holdfast_restore::state::StateReader;
 use holdfast_restore::swap::Place;
-
-use super::document::Document;
 use member::{Member, MemberArguments};
 use serde_json::json;
 use std::fmt::Display;

@@ -3,10 +3,8 @@
 use super::logging::{self, LogArguments};
 use super::member::ConfigArgument;
 use super::{access, server};
-
 use clap::Args;
 use holdfast_appliance::Settings;
-
 use holdfast_server::config::variables::Variables;
 
 /// Arguments of `holdfast run`.

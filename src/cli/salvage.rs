@@ -20,7 +20,8 @@ use std::path::PathBuf;
 /// Arguments of `holdfast salvage`.
 #[derive(Args)]
 #[command(
-    after_help = "Exit code 0: the result is exact. 3: it is partial, or later writes are missing. 4: there is nothing to save. 1: the command has failed or refused.",
+    after_help = "Exit code 0: the result is exact. 3: it is partial, or later writes are missing. \
+    4: there is nothing to save. 1: the command has failed or refused.",
     mut_arg("file", |file| file.help("An earlier snapshot of this cluster, to fill holes with")),
     mut_arg("config", |config| config.help("The agent's configuration, to fill holes from its vault"))
 )]

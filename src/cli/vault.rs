@@ -14,18 +14,17 @@ use super::consent::{self, Consent};
 use super::contract::Output;
 use super::creation::{PacksArgument, create};
 use super::runtime;
+use crate::cli::document::Document;
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use holdfast_policies::outcome::{Answer, Caveat, Failure, Kind, Outcome};
-use serde_json::{Value, json};
-
-use crate::cli::document::Document;
 use holdfast_policies::moment::{Direction, Moment, MomentError};
+use holdfast_policies::outcome::{Answer, Caveat, Failure, Kind, Outcome};
 use holdfast_vault::VaultError;
 use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::keys::RecoveryKey;
 use holdfast_vault::vault::Vault;
 use jiff::{Timestamp, tz::TimeZone};
+use serde_json::{Value, json};
 use std::ffi::OsString;
 
 /// For a vault with a log that is not packed.

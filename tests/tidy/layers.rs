@@ -4,7 +4,10 @@ use super::source::Source;
 
 /// Each part may use those before it. The same order as in each `lib.rs`.
 const LAYERS: [(&str, &str); 4] = [
-    ("agent/src/", "stop config etcd vaults report context log stores snapshot care daemon"),
+    (
+        "agent/src/",
+        "stop config etcd vaults report context log stores snapshot failure care daemon",
+    ),
     ("vault/src/", "boxed proto format store chain data open maintain"),
     (
         "restore/src/",

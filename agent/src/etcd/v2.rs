@@ -16,8 +16,7 @@ const MAX_LISTING_BYTES: usize = 1 << 20;
 pub(crate) const LEFT_OUT: &str = "etcd holds keys of its v2 API, which no backup contains";
 /// How to end that.
 pub(crate) const ADVICE: &str = "move their application to the v3 API and delete them, or set \
-                                 etcd.ignoreV2Keys in the agent's configuration (with `backup --to`: \
-                                 --ignore-v2-keys)";
+    etcd.ignoreV2Keys in the agent's configuration (with `backup --to`: --ignore-v2-keys)";
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 

@@ -18,7 +18,6 @@ use super::storage::{Binding, Risk};
 use crate::State;
 use crate::client::{ApiError, Client};
 use crate::layout::{DEFINITIONS, NAMESPACES, Place};
-
 use crate::resources::Resource;
 
 pub(super) const ORPHANED: &str = "the garbage collector is about to delete the old one";

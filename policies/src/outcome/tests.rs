@@ -1,3 +1,5 @@
+//! Tests of the exit code and the permit.
+
 use super::*;
 
 const USUAL: Codes = Codes { shortfall: 3, failure: 1 };

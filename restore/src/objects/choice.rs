@@ -182,8 +182,8 @@ impl Choice {
         traces.map(words).collect()
     }
 
-    /// Says of which objects a plan writes the first of several contents. The `flags` name the backup
-    /// and the cluster.
+    /// Says of which objects a plan writes the first of several contents. The `flags` name the
+    /// backup and the cluster.
     pub fn deleted_twice(&self, plan: &Plan<'_>, flags: &[String]) -> Vec<String> {
         let written = plan.steps.iter().filter(|step| step.action.writes());
         let written = BTreeSet::from_iter(written.map(|step| &step.place));

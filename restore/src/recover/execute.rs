@@ -41,10 +41,8 @@ const OTHER_PASSWORD: &str = "etcd serves, but refuses the agent's password: its
 pub struct Report {
     /// Milliseconds per step.
     pub steps: Vec<(String, i64)>,
-
     /// The nodes that are no members yet.
     pub remaining: Vec<String>,
-
     /// The administrator's kubeconfig, if this node's API server answers.
     pub kubeconfig: Option<String>,
 }

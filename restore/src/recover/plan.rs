@@ -32,7 +32,6 @@ use crate::recover::look::survey::Survey;
 use crate::recover::machine::probe::connection;
 use crate::recover::machine::services::{Services, processes};
 use crate::recover::{RecoverError, failed};
-
 use crate::support::text;
 
 /// What will be done, for people and programs.

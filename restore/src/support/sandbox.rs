@@ -142,7 +142,7 @@ fn kill_server(sandbox: &Path) {
     if !runs() {
         return;
     }
-    tracing::warn!(pid = pid.as_raw_nonzero(), "killing the server of a killed drill");
+    tracing::info!(pid = pid.as_raw_nonzero(), "killing the server of a killed drill");
     let _ = kill_process(pid, Signal::KILL);
     let end = std::time::Instant::now() + KILL_TIMEOUT;
     while runs() && std::time::Instant::now() < end {

@@ -106,7 +106,7 @@ pub struct Findings {
     pub unreadable_record: Option<String>,
     /// The subjects of those observations.
     pub inventory: Inventory,
-    /// What the vault lacks although its newest state may restore. Each names a command that ends it.
+    /// What the vault lacks although its newest state may restore. Each names its remedy.
     pub objections: Vec<Caveat>,
     /// The holes in the window, also the accepted ones.
     pub holes: Vec<Hole>,

@@ -3,20 +3,19 @@
 use super::super::contract::Output;
 use super::super::now_ms;
 use super::super::point::PointArguments;
-use crate::cli::consent::{self, Consent};
-use crate::cli::document::Document;
-use holdfast_kube::State;
-use holdfast_policies::outcome::{Caveat, Failure, Kind, Outcome};
-
 use super::cluster::ClusterArguments;
 use super::{ScopeArguments, Source, SourceArguments, parse_since};
+use crate::cli::consent::{self, Consent};
+use crate::cli::document::Document;
 use anyhow::ensure;
 use clap::{Args, ValueEnum};
+use holdfast_kube::State;
 use holdfast_kube::client::Client;
 use holdfast_kube::deletions::{Pause, Period};
 use holdfast_kube::print::{plain, title};
 use holdfast_kube::selection::Selection;
 use holdfast_kube::undelete::{self, Exclusion, Options, Plan, Report};
+use holdfast_policies::outcome::{Caveat, Failure, Kind, Outcome};
 use holdfast_restore::objects::choice::Choice;
 use holdfast_restore::objects::deleted::{naming, undelete_command};
 use holdfast_restore::objects::search::{Search, SearchError, When};

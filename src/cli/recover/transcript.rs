@@ -8,7 +8,6 @@ use holdfast_vault::ownership::create_private_folders;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Write};
-
 use std::path::Path;
 use std::sync::Arc;
 

@@ -2,7 +2,6 @@
 
 use super::super::browse::{key_json, printable};
 use super::super::contract::Output;
-
 use super::Run;
 use crate::cli::document::Document;
 use crate::cli::output::Stream;

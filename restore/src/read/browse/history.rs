@@ -201,8 +201,8 @@ impl<'a> KeyHistory<'a> {
         self.unknown.first().map(Unknown::note)
     }
 
-    /// What a list of the changes from `since_ms` on may lack. `last` is the oldest change in it, if
-    /// the caller has wanted no more.
+    /// What a list of the changes from `since_ms` on may lack. `last` is the oldest change in it,
+    /// if the caller has wanted no more.
     pub fn caveats(&self, since_ms: i64, last: Option<&KeyChange>) -> Vec<Caveat> {
         let is_listed = |gap: &&Unknown<'_>| {
             let is_older = |last: &KeyChange| {

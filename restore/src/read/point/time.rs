@@ -1,7 +1,7 @@
 //! Chooses the state at a time.
 //!
-//! A time asks for the newest recorded state at or before it. That is in doubt only inside the log's
-//! window, where revisions are missing or have no time, and where a clock was wrong.
+//! A time asks for the newest recorded state at or before it. That is in doubt only inside the
+//! log's window, where revisions are missing or have no time, and where a clock was wrong.
 
 use holdfast_policies::outcome::{Caveat, Kind, Noted};
 use holdfast_vault::chain::Chain;
@@ -90,7 +90,7 @@ impl Points<'_> {
             .map(|it| Selected { is_after_snapshot: it.is_after_snapshot && !names_snapshot, ..it })
     }
 
-    /// The caveat if the log has stopped at a revision, and a later snapshot shows that etcd has not.
+    /// The caveat if the log has stopped, and a later snapshot shows that etcd has not.
     fn gap_after(&self, base: &CatalogueEntry, through: i64, known_ms: i64) -> Option<Caveat> {
         let is_own = |entry: &CatalogueEntry| entry.lineage_id == base.lineage_id;
         let mut later = self.chain.catalogue().entries().filter(|it| it.number > base.number);

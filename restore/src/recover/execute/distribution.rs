@@ -32,7 +32,6 @@ use crate::recover::plan::{
     PlannedFile, files_from, planned_files, print_files, source_title, state_from,
 };
 use crate::recover::{RecoverError, cannot, failed};
-
 use crate::support::text;
 use actions::Action;
 

@@ -14,7 +14,6 @@ use crate::recover::decide::Way;
 use crate::recover::files::journal::{self, Journal, Move, State, Swaps};
 use crate::recover::machine::services::{run, start_unit, stop_unit};
 use crate::recover::{RecoverError, failed};
-
 use crate::support::text;
 
 const WATCHERS: &str = "The revision goes back, so clients that have watched the recovered \

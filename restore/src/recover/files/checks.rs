@@ -252,9 +252,12 @@ impl Checks {
         }
         for user in users {
             if is_absent(&user).await {
-                self.warn(Kind::NodeUnfit, [format!("this machine lacks the user {}: create it first, or its files get another owner and its scripts do not run",
+                let text = format!(
+                    "this machine lacks the user {}: create it first, or its files get another \
+                     owner and its scripts do not run",
                     user.escape_debug()
-                )]);
+                );
+                self.warn(Kind::NodeUnfit, [text]);
             }
         }
     }

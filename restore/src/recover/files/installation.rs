@@ -219,7 +219,7 @@ impl Agent {
         Ok(())
     }
 
-    /// The caveat if its unit does not run. A node whose backups come from a timer has not enabled it.
+    /// The caveat if its unit does not run. A node with a timer for backups has not enabled it.
     pub(crate) async fn stoppage(&self, disk: &dyn Files) -> Option<Caveat> {
         let is_stopped =
             self.has_unit && run(&["systemctl", "is-active", AGENT_UNIT]).await.is_err();

@@ -65,8 +65,8 @@ pub(crate) fn check_owner(
     })
 }
 
-/// The version of a node's files at a time, with the agent's own files of `newest`. `damage` is told
-/// of a later version that cannot be read.
+/// The version of a node's files at a time, with the agent's own files of `newest`. `damage` is
+/// told of a later version that cannot be read.
 pub(crate) async fn version(
     chain: &Chain,
     newest: Option<&NodeFiles>,

@@ -2,8 +2,8 @@
 //! and a kube-apiserver serves them if one is given.
 //!
 //! A KMS that is out of reach is a note. Secrets without a key, and an API server that was not
-//! started, are caveats: the data has passed, so the stored report is no failure. What the drill was
-//! given and does not work is one.
+//! started, are caveats: the data has passed, so the stored report is no failure. What the drill
+//! was given and does not work is one.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
