@@ -71,7 +71,7 @@ impl Outcome {
         match entries.iter_mut().find(|entry| entry.caveat == caveat) {
             Some(entry) => entry.is_in_report |= is_in_report,
             None => {
-                entries.push(Entry { caveat, is_in_report, is_shown: false, is_accepted: false })
+                entries.push(Entry { caveat, is_in_report, is_shown: false, is_accepted: false });
             }
         }
     }

@@ -303,7 +303,7 @@ fn serve(
     // No promotion may be asked for from here on.
     drop(cancel);
     let _ = thread.join();
-    has_joined.load(Ordering::Relaxed).then_some(code.into())
+    has_joined.load(Ordering::Relaxed).then_some(code)
 }
 
 /// The bundled server, which ends when the join gives a verdict.

@@ -26,5 +26,5 @@ pub(crate) fn run(arguments: &RunArguments, log: &LogArguments) -> anyhow::Resul
     let variables = Variables(server::environment());
     let settings = Settings::new(config, access::connect(), &arguments.server_flags, &variables)?;
     server::keep_returning_memory();
-    holdfast_appliance::run(settings).map(Into::into)
+    holdfast_appliance::run(settings)
 }

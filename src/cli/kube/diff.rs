@@ -87,7 +87,7 @@ pub(super) async fn run(arguments: &DiffArguments, outcome: &Outcome) -> anyhow:
         match (arguments.output, arguments.name_only) {
             (Output::Table, true) => writeln!(out, "{sign} {name}")?,
             (Output::Table, false) => {
-                write!(out, "--- {name} @{a}\n+++ {name} @{b} ({word})\n{text}")?
+                write!(out, "--- {name} @{a}\n+++ {name} @{b} ({word})\n{text}")?;
             }
             (Output::Json, name_only) => {
                 let text = Some(text).filter(|_| !name_only);

@@ -85,6 +85,7 @@ async fn empty_failing_and_stale_pages_say_so() {
     log.write([put("a", "", 0)]).await;
     let lacking = log.make_gap().await;
     log.write([put("b", "", 0)]).await;
+    assert!(on_vault(&log.site, "status --accept holes").await.succeeded);
     for (name, fill) in [("empty", 0x11), ("keyless", 2)] {
         let site = Site::in_store(&format!("{}/{name}", home.url()), Vec::new());
         site.write_keys(&[Provider::Local("aesgcm", vec![("first", fill)])]);

@@ -259,11 +259,16 @@ impl History {
         let Some(chain) = self.chains.last().filter(|chain| chain.is_rewrapped) else { return };
         _ = fs::remove_dir_all(self.site.path("restored"));
         let objections = self.objections(&format!(" --cluster {}", chain.id)).await;
-        assert!(objections.contains("but the vault"), "{objections}");
+        assert!(objections.contains("this fallback chain may not continue"), "{objections}");
         for other in self.chains.iter().filter(|other| other.id != chain.id) {
             assert_eq!(objections.contains(&other.id), !other.is_superseded, "{objections}");
         }
-        let options = ["--cluster", &chain.id, "--peer-url", &self.etcd.peer_url()];
+        let listed =
+            configured(&self.site, &format!("snapshots -o json --cluster {}", chain.id)).await;
+        let listed: serde_json::Value = serde_json::from_str(&listed.out).expect(&listed.err);
+        let newest = listed.as_array().unwrap().iter().filter_map(|it| it["number"].as_u64()).max();
+        let (newest, peer_url) = (newest.unwrap().to_string(), self.etcd.peer_url());
+        let options = ["--cluster", &chain.id, "--snapshot", &newest, "--peer-url", &peer_url];
         self.site.restore("restored", any_etcd(), &options).await;
         self.start_on("restored", chain.writes.clone()).await;
         self.is_compacted = true;

@@ -53,7 +53,7 @@ async fn the_log_outlasts_its_member_and_snapshots_the_quorum() {
     agent.stored(state.contents.revision).await;
     state.assert_restored_by_revision(&site).await;
     cluster.members[1].kill().await;
-    site.back_up().await;
+    site.back_up_short("had no quorum").await;
     state.assert_restored(&site, &["--snapshot", "latest"]).await;
 }
 

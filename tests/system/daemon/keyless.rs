@@ -61,11 +61,11 @@ async fn assert_only_a_mark_supersedes(site: &Site, etcd: &Etcd, chain: &Path) {
     site.back_up().await;
     let export = async |name: &str| {
         let file = site.path(name).display().to_string();
-        site.succeed(&site.on_vault(&["vault", "export", "--to", &file])).await.err
+        site.run(&site.on_vault(&["vault", "export", "--to", &file])).await
     };
     set_dates(chain, SystemTime::now());
     let said = export("marked.db").await;
-    assert!(!said.contains("but a fallback"), "{said}");
+    assert!(said.succeeded, "{}", said.err);
 
     let mark = format!("{}-", chain.file_name().unwrap().display());
     for path in files(&site.path("vault/relief"), &mark).keys() {
@@ -73,7 +73,7 @@ async fn assert_only_a_mark_supersedes(site: &Site, etcd: &Etcd, chain: &Path) {
     }
     set_dates(chain, SystemTime::UNIX_EPOCH);
     let said = export("unmarked.db").await;
-    assert!(said.contains("but a fallback") && said.contains("no agent has confirmed"), "{said}");
+    assert!(said.code == 1 && said.err.contains("no agent has confirmed"), "{}", said.err);
 }
 
 #[tokio::test]
@@ -105,7 +105,9 @@ async fn backups_continue_without_key_service_with_a_recovery_key() {
     let data_dir = site.path("restored").display().to_string();
     let restore = ["restore", "--from", site.url(), "--recovery-key-file", &recovery_key_file];
     let place = ["--name", "default", "--data-dir", &data_dir, "--peer-url"];
-    let rest = ["http://127.0.0.1:2380", "--bump", "none", "--cluster", &relief];
+    let revision = expected.revision.to_string();
+    let state = ["--cluster", &relief, "--revision", &revision];
+    let rest = [&["http://127.0.0.1:2380", "--bump", "none"][..], &state].concat();
     site.succeed(&[&restore[..], &place, &rest].concat()).await;
     let options = Options::new(any_etcd()).with_data_dir(&site.path("restored"));
     let restored = Etcd::start_with(options).await;
@@ -120,14 +122,13 @@ async fn backups_continue_without_key_service_with_a_recovery_key() {
     set_dates(&chain, SystemTime::now() - Duration::from_secs(3 * 86_400));
     let exported = site.path("exported.db").display().to_string();
     let export = [&["vault", "export", "--to", &exported], &list[1..]].concat();
-    let output = site.succeed(&export).await;
-    assert!(output.err.contains("but a fallback chain has a newer state"), "{}", output.err);
+    let refusal = site.refuse(&export).await;
+    assert!(refusal.contains("a fallback chain has a newer state"), "{refusal}");
     // An expiry rule removes the first commit before the others.
     let commits = files(&chain, "/commit/");
     let lost = Damage::Lost.to(commits.keys().next().unwrap());
-    std::fs::remove_file(&exported).unwrap();
-    let output = site.succeed(&export).await;
-    assert!(output.err.contains("but a fallback chain has a newer state"), "{}", output.err);
+    let refusal = site.refuse(&export).await;
+    assert!(refusal.contains("a fallback chain has a newer state"), "{refusal}");
     drop(lost);
 
     // The key service returns: the missing wrapped keys are added, the alarm ends, and the service

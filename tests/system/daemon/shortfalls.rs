@@ -120,8 +120,8 @@ async fn a_clock_that_went_back_right_after_the_snapshot_gets_a_warning() {
     let (log, _) = written_at(&[-600, -590]).await;
     let taken_ms = log.site.snapshots().await[0]["taken_ms"].as_i64().unwrap();
     let line = plan(&log.site, &format!("--time {}", moment(taken_ms + 1)));
-    let plan = on_vault(&log.site, &line).await.out;
-    assert!(plan.contains("clock went back"), "{plan}");
+    let plan = on_vault(&log.site, &line).await;
+    assert!(plan.code == 1 && warnings(&plan).contains("clock went back"), "{}", messages(&plan));
 }
 
 #[tokio::test]
@@ -261,7 +261,7 @@ async fn the_export_that_is_printed_for_k3s_gives_the_chosen_state() {
         ("--before-delete-prefix /registry/pods/ --bump none".to_owned(), 4),
     ] {
         let line = format!("restore --plan-only {MEMBER} --data-dir {}", data_dir.display());
-        let plan = printed(site, &format!("{line} {options}")).await;
+        let plan = messages(&on_vault(site, &format!("{line} {options}")).await);
         let step = plan.split_once("holdfast vault export ").unwrap_or_else(|| panic!("{plan}")).1;
         let file = site.path(&format!("{revision}.db")).display().to_string();
         let step = step.split_once("   (").unwrap().0.replace("/root/snapshot.db", &file);

@@ -51,7 +51,9 @@ async fn a_dropped_deletion() {
         "b\nc\nd\nfirst\n",
         "the snapshot is preferred"
     );
-    let doubtful = site.succeed(&site.on_vault(&["ls", "--revision", "4"])).await.err;
+    let doubtful = site.run(&site.on_vault(&["ls", "--revision", "4"])).await;
+    assert_eq!(doubtful.code, 3);
+    let doubtful = doubtful.err;
     assert!(
         doubtful.contains("WARNING: the log after revision 2 did not give etcd's HashKV"),
         "{doubtful}"

@@ -219,7 +219,7 @@ impl Checks {
                 self.refuse([format!("{} is not installed", program.display())]);
             }
             Err(_) => {
-                self.warn(Kind::NodeUnchecked, [format!("{} tells no version", program.display())])
+                self.warn(Kind::NodeUnchecked, [format!("{} tells no version", program.display())]);
             }
         }
     }

@@ -124,10 +124,9 @@ async fn hidden_end_of_the_log_is_noticed_by_commands_and_a_hidden_segment_by_th
         let data_dir = site.path("restored");
         let restore =
             ["restore", "--name", "a", "--peer-url", "http://127.0.0.1:2380", "--data-dir"];
-        let restored = site
-            .succeed(&site.on_vault(&[&restore[..], &[data_dir.to_str().unwrap()]].concat()))
-            .await;
-        assert!(advised_time(&restored.err).is_some(), "{}", restored.err);
+        let line = site.on_vault(&[&restore[..], &[data_dir.to_str().unwrap()]].concat());
+        let refusal = site.refuse(&line).await;
+        assert!(advised_time(&refusal).is_some(), "{refusal}");
 
         // Of the same length, so that no plain listing shows it.
         let site = Site::on_s3(&s3, "backups/zone");
@@ -444,7 +443,7 @@ async fn older_copy_in_place_of_a_deleted_vault_does_not_hide_the_newer_backups(
     delete_all(&s3).await;
     let keys = site.keys().display().to_string();
     let refusal = site.refuse(&["vault", "init", site.url(), "--keys", &keys]).await;
-    assert!(refusal.contains("there was a vault here before"), "{refusal}");
+    assert!(advised_time(&refusal).is_some(), "{refusal}");
     heal(&site, &copy).await;
     assert_way_out(&site, "later").await;
 }
