@@ -229,7 +229,8 @@ fn documented_commands_back_up_restore_and_grow_a_cluster() {
     // The restore printed a command that undoes it.
     node.stop();
     let undo = commands(&restored, &["holdfast undo"]);
-    node.succeed(undo.last().unwrap_or_else(|| panic!("no undo command:\n{restored}")));
+    let undone = node.run(undo.last().unwrap_or_else(|| panic!("no undo command:\n{restored}")));
+    assert_eq!(undone.status.code(), Some(3), "two members are left to undo: {undone:?}");
     let old = node.succeed("stat -c %s /var/lib/etcd/member/snap/db");
     assert_eq!(old.trim(), "1000000", "the previous directory is back");
 }

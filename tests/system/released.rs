@@ -196,6 +196,8 @@ async fn a_released_vault_and_state_go_on_with_a_revision_log() {
     succeed(&["agent", "--once", "--config", &config]);
     assert!(shows("\nholdfast_log_snapshots_total ") && !shows("holdfast_log_snapshots_total 0"));
     assert_eq!(succeed(&["get", "/since/then", "--snapshot", "latest", "--config", &config]), "1");
+    // The pinned snapshot of the recorded vault is damaged on purpose.
+    succeed(&["vault", "unpin", "7", "--config", &config]);
     succeed(&["drill", "--config", &config]);
 }
 
@@ -287,7 +289,7 @@ const ONLINE: [(&str, &str); 19] = [
 #[tokio::test]
 async fn released_json_fields_still_exist() {
     let old = ReleasedState::unpack().await;
-    let config = old.config("agent.yaml", "127.0.0.1:1");
+    let config = old.config("now.yaml", "127.0.0.1:1");
     let file = old.path("snap.db");
     succeed(&["vault", "export", "--config", &config, "--to", &file]);
     let doctor = format!("file://{}", old.path("doctor"));
@@ -296,7 +298,10 @@ async fn released_json_fields_still_exist() {
         lines.push((name.to_owned(), words.iter().map(|word| (*word).to_owned()).collect()));
     };
     line("snapshots", &["snapshots", "--config", &config, "-o", "json"]);
-    line("drill", &["drill", "--config", &config, "--no-record", "-o", "json"]);
+    // Without a number, a drill also reads the pinned snapshot, which is damaged on purpose.
+    let newest = old.numbers().into_iter().max().unwrap().to_string();
+    let drill = ["drill", "--config", &config, "--snapshot", &newest];
+    line("drill", &[&drill[..], &["--no-record", "-o", "json"]].concat());
     line("store-doctor", &["store", "doctor", &doctor, "-o", "json"]);
     line("utl-snapshot-status", &["utl", "snapshot", "status", &file, "-w", "json"]);
     line("utl-hashkv", &["utl", "hashkv", &file, "-w", "json"]);

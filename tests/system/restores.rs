@@ -166,8 +166,8 @@ async fn separate_wal_directory_is_restored_with_its_member() {
     let to = data.display().to_string();
     let line = ["restore", "--name", "default", "--peer-url", "http://127.0.0.1:2380"];
     let line = [&line[..], &["--data-dir", &to, "--target", "3.6", "--bump", "none"]].concat();
-    let plan = site.succeed(&site.on_vault(&[&line[..], &["--plan-only"]].concat())).await.out;
-    assert!(plan.contains("give --wal-dir DIR to this restore"), "{plan}");
+    let plan = site.refuse(&site.on_vault(&[&line[..], &["--plan-only"]].concat())).await;
+    assert!(plan.contains("Give etcd's --wal-dir"), "{plan}");
     let log = log.display().to_string();
     site.succeed(&site.on_vault(&[&line[..], &["--wal-dir", &log]].concat())).await;
     // Starts it with the same flags as before.
