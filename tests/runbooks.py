@@ -840,8 +840,9 @@ def follow(emergency, kind, blocks, programs, done, signed):
                 if block.section != section:
                     section = block.section
                     emergency.before(site, section)
-                # Each page undoes one member of several.
-                code = 3 if block.script.startswith("holdfast undo") else emergency.code
+                # Each page undoes one member of several, and a survivor is backed up without a quorum.
+                short = block.script.startswith("holdfast undo") or (block.page, block.step) == ("by-hand.md", 2)
+                code = 3 if short else emergency.code
                 script = f"{block.script} && false || test $? = {code}" if code else block.script
                 well, printed = site.nodes[block.machine].run(script)
                 if not well:

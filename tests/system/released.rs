@@ -289,7 +289,7 @@ const ONLINE: [(&str, &str); 19] = [
 #[tokio::test]
 async fn released_json_fields_still_exist() {
     let old = ReleasedState::unpack().await;
-    let config = old.config("now.yaml", "127.0.0.1:1");
+    let config = old.config("agent.yaml", "127.0.0.1:1");
     let file = old.path("snap.db");
     succeed(&["vault", "export", "--config", &config, "--to", &file]);
     let doctor = format!("file://{}", old.path("doctor"));
