@@ -108,8 +108,8 @@ pub fn between<'t>(
 pub struct Twice {
     /// The object.
     pub place: Place,
-    /// The revisions that identify its first deletion, and the last one with another content.
-    pub deletions: [i64; 2],
+    /// Where its first deletion began, and the last one with another content.
+    pub deletions: [Mark; 2],
 }
 
 /// The objects of which a period does not tell which content is wanted.
@@ -118,15 +118,15 @@ pub fn twice(deletions: &[Deletion<'_>], period: Period) -> Vec<Twice> {
     for deletion in deletions {
         let counts = |trace: &&Trace| period.overlaps(trace.began.served) && !trace.is_routine();
         for trace in deletion.traces().filter(counts) {
-            lives.entry(&trace.key).or_default().push((trace, deletion.began().revision));
+            lives.entry(&trace.key).or_default().push(trace);
         }
     }
     let content = |trace: &Trace| (trace.relations().content_digest, trace.volume().cloned());
     let differing = lives.into_values().filter_map(|all| {
-        let (first, began) = *all.iter().min_by_key(|(trace, _)| trace.began)?;
-        let others = all.iter().filter(|(trace, _)| content(trace) != content(first));
-        let (_, later) = others.max_by_key(|(trace, _)| trace.began)?;
-        Some(Twice { place: first.place.clone(), deletions: [began, *later] })
+        let first = all.iter().min_by_key(|trace| trace.began)?;
+        let others = all.iter().filter(|trace| content(trace) != content(first));
+        let later = others.max_by_key(|trace| trace.began)?;
+        Some(Twice { place: first.place.clone(), deletions: [first.began, later.began] })
     });
     let mut found = Vec::from_iter(differing);
     found.sort_by(|a, b| a.place.cmp(&b.place));

@@ -477,7 +477,7 @@ fn a_period_is_ambiguous_only_for_an_object_that_was_deleted_with_two_contents()
         };
         let traces = [life(10, "leaked"), life(500, later)];
         let found = choice::twice(&group(&traces), Period::ALWAYS);
-        assert_eq!(found.first().map(|one| one.deletions), expected);
+        assert_eq!(found.first().map(|one| one.deletions.map(|it| it.revision)), expected);
     }
 }
 

@@ -184,14 +184,13 @@ impl Choice {
 
     /// Says of which objects a plan writes the first of several contents. The `flags` name the
     /// backup and the cluster.
-    pub fn deleted_twice(&self, plan: &Plan<'_>, flags: &[String]) -> Vec<String> {
+    pub fn deleted_twice(&self, plan: &Plan<'_>, past: &Past<'_>, flags: &[String]) -> Vec<String> {
         let written = plan.steps.iter().filter(|step| step.action.writes());
         let written = BTreeSet::from_iter(written.map(|step| &step.place));
         let describe = |Twice { place, deletions }: &Twice| {
-            let [first, later] = deletions.map(|revision| {
-                undelete_command(
-                    &[&["--deletion".to_owned(), revision.to_string()], flags].concat(),
-                )
+            // `--deletion` would not do: both may belong to one series.
+            let [first, later] = deletions.map(|mark| {
+                undelete_command(&[&naming(&[place]), &past.options_before(mark), flags].concat())
             });
             let name = [&*type_name(&place.folder), &place.namespace, &place.name].join("/");
             format!(

@@ -273,7 +273,7 @@ impl Run<'_> {
             outcome.add(Kind::LogBehind, text);
         }
         search.warn_if(is_last && choice.has_unrecorded(plan), Kind::EarlierState, UNRECORDED);
-        for text in choice.deleted_twice(plan, &self.arguments.flags()) {
+        for text in choice.deleted_twice(plan, &search.past, &self.arguments.flags()) {
             outcome.add(Kind::DeletedTwice, text);
         }
         let replaced = choice.kept_replacements(plan).first().map(|first| {
