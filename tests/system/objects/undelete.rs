@@ -294,7 +294,7 @@ async fn created_again(cluster: &mut Cluster<'_>) {
         &failure(&cluster.undelete("ns/team --wait 1s").await),
         &["restored   configmap team/first", unready],
     );
-    assert_has(&failure(&cluster.undelete("ns/team").await), &[unready, "Nothing is missing, but"]);
+    assert_has(&failure(&cluster.undelete("ns/team").await), &[unready, "nothing is missing, but"]);
 }
 
 async fn replaced_deployment(cluster: &mut Cluster<'_>) {
