@@ -254,21 +254,30 @@ def last_writes_and_going_back() -> None:
     assert max(keys & members[0].keys()) == early
 
 
-def time_behind_a_hole() -> None:
+def idle_member() -> Cluster:
+    """A cluster of one member that has a backup, and in which nothing writes."""
     cluster = Cluster(1)
     (only,) = cluster.members
-
-    def store(key: str) -> set[Path]:
-        wait_for("the write", lambda: only.call("kv/put", key=key.encode()))
-        only.retries("get", key)
-        return set(cluster.vault.glob("c/*/log/*/*"))
-
     only.start()
     wait_for("the member", only.is_ready)
     only.retries("backup")
-    early = store("early")
-    hole = store("lost") - early
-    store("late")
+    return cluster
+
+
+def store(cluster: Cluster, key: str) -> set[Path]:
+    """Writes a key and waits until the vault has it. Returns all objects of the revision log."""
+    (only,) = cluster.members
+    wait_for("the write", lambda: only.call("kv/put", key=key.encode()))
+    only.retries("get", key)
+    return set(cluster.vault.glob("c/*/log/*/*"))
+
+
+def time_behind_a_hole() -> None:
+    cluster = idle_member()
+    (only,) = cluster.members
+    early = store(cluster, "early")
+    hole = store(cluster, "lost") - early
+    store(cluster, "late")
     for path in hole:
         path.unlink()
     # A time is read to the second.
@@ -493,22 +502,13 @@ def damaged_last_snapshot() -> None:
 
 def late_log_object(recovery_point: int = 2) -> None:
     """It arrives at the end of the seed's watch for a rival, so it is no sign of one."""
-    cluster = Cluster(1)
+    cluster = idle_member()
     (only,) = cluster.members
-
-    def store(key: str) -> set[Path]:
-        wait_for("the write", lambda: only.call("kv/put", key=key.encode()))
-        only.retries("get", key)
-        return set(cluster.vault.glob("c/*/log/*/*"))
-
-    only.start()
-    wait_for("the member", only.is_ready)
-    only.retries("backup")
     # The watch ends this long after the last object that the seed can see.
     watch, began = recovery_point + 4, time.monotonic()
-    early = store("early")
+    early = store(cluster, "early")
     first_end, last_end = began + watch, time.monotonic() + watch
-    store("late")
+    store(cluster, "late")
     wipe(only)
     late = {path: path.read_bytes() for path in set(cluster.vault.glob("c/*/log/*/*")) - early}
     for path in [*late, *cluster.vault.glob("c/*/status"), only.log]:
