@@ -231,6 +231,8 @@ def damaged_snapshot_stops_no_member() -> None:
 def old_volume_after_the_log_was_switched_off() -> None:
     cluster = Cluster(1)
     (only,) = cluster.begin()
+    # The log needs an object before its last, or nothing shows that the snapshot is later.
+    wait_for("some objects of the log", lambda: sum(path.is_file() for path in cluster.vault.glob("c/*/log/**/*")) > 2)
     cluster.stored()
     with cluster.writing:
         cluster.sections = {"revisionLog": None}

@@ -130,6 +130,19 @@ impl Browser {
         .await;
     }
 
+    /// Loads the page again for as long as it shows this text.
+    pub async fn reload_while(&self, text: &str) {
+        eventually(async || {
+            let page = self.evaluate("document.body.innerText").await;
+            if !page.as_str().unwrap_or("").contains(text) {
+                return Ok(());
+            }
+            self.call("refresh", json!({})).await;
+            Err(format!("still {text:?} in {page}"))
+        })
+        .await;
+    }
+
     /// Presses the button beside the command with this text, and gives the clipboard.
     pub async fn copy(&self, text: &str) -> String {
         let permissions = ["clipboardReadWrite", "clipboardSanitizedWrite"];

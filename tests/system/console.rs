@@ -4,6 +4,7 @@ mod access;
 mod browser;
 mod crawl;
 mod proxy;
+mod slow;
 
 use holdfast_tests::site::Site;
 use std::process::Command;

@@ -77,7 +77,7 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
     // The log of an idle cluster grows in time only.
     let end = if kept.end < past.end() { kept.end } else { past.end() };
     let time = has_times.then(|| format!(" ({})", text::time(end.served.until_ms)));
-    let (entries, newest) = (&kept.entries, past.end().revision - 1);
+    let entries = &kept.entries;
     let age_ms = request.now_ms - past.end().served.until_ms;
     let pager = Pager::new(query, entries.shown.len());
     Page::of(&Deletions {
@@ -89,17 +89,29 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
         pager,
         end: format!("revision {}{}", end.revision - 1, time.unwrap_or_default()),
         age: (has_times && age_ms > STALE_MS).then(|| text::span(age_ms)),
-        newer: (end < past.end()).then(|| query.clone().with("reach", newest.to_string())),
+        newer: kept.newer(&past, query),
     })
 }
 
-/// The deletions since a time, as this view lists them.
-pub(super) async fn since(request: &Request<'_>, since: &str) -> anyhow::Result<Arc<Kept>> {
+/// The deletions since a time, as this view lists them, and [`Kept::newer`].
+pub(super) async fn since(
+    request: &Request<'_>,
+    since: &str,
+) -> anyhow::Result<(Arc<Kept>, Option<Query>)> {
     let points = Points::find(request.chain()).await?;
-    kept(request, &Past::new(request.chain(), &points, None).only_gone(), since).await
+    let past = Past::new(request.chain(), &points, None).only_gone();
+    let kept = kept(request, &past, since).await?;
+    let newer = kept.newer(&past, request.query);
+    Ok((kept, newer))
 }
 
 impl Kept {
+    /// If the backup reaches further than this list: the query that has it read again.
+    fn newer(&self, past: &Past<'_>, query: &Query) -> Option<Query> {
+        let newest = past.end().revision - 1;
+        (self.end < past.end()).then(|| query.clone().with("reach", newest.to_string()))
+    }
+
     /// Newest first, each with the link to its place in the list since that time.
     pub(super) fn linked(&self, since: &str) -> impl Iterator<Item = (&Entry, String)> {
         self.entries.shown.iter().enumerate().map(move |(row, entry)| {

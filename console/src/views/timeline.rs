@@ -44,6 +44,8 @@ struct Timeline<'a> {
     cursors: Vec<(&'static str, i64)>,
     /// Newest first, or why they are not known.
     deleted: Result<Vec<Deleted>, String>,
+    /// Set if the backup has grown since they were read.
+    newer: Option<Query>,
     field: Field,
     events: Vec<Event>,
     older_events: usize,
@@ -121,9 +123,14 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
     let cursors = [("From", typed_ms("from").or(compared_ms)), ("To", chosen_ms)];
     let since = if axis.ends_at(now_ms) { range.0.to_owned() } else { axis.start() };
     let point = choice.as_ref().ok().map(|choice| &choice.point);
+    let (deleted, newer) = match deleted(request, &since, &axis).await {
+        Ok((deleted, newer)) => (Ok(deleted), newer),
+        Err(reason) => (Err(reason), None),
+    };
     Page::of(&Timeline {
         query,
-        deleted: deleted(request, &since, &axis).await,
+        deleted,
+        newer,
         field: Field::new(query, "at", point).labelled("Moment"),
         shows_names: request.shows_names(),
         causes: causes(request),
@@ -147,13 +154,17 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
 }
 
 /// The deletions in the time of the axis, and older ones that endanger a disk.
-async fn deleted(request: &Request<'_>, since: &str, axis: &Axis) -> Result<Vec<Deleted>, String> {
+async fn deleted(
+    request: &Request<'_>,
+    since: &str,
+    axis: &Axis,
+) -> Result<(Vec<Deleted>, Option<Query>), String> {
     if !request.shows_names() || request.line.is_none() {
-        return Ok(Vec::new());
+        return Ok((Vec::new(), None));
     }
     let read =
         tokio::time::timeout(DELETIONS_TIMEOUT, Box::pin(deletions::since(request, since))).await;
-    let kept = read
+    let (kept, newer) = read
         .map_err(|_| "they take long to read")?
         .map_err(|error| text::causes(error.as_ref()))?;
     let all = kept.linked(since).map(|(entry, href)| Deleted {
@@ -162,7 +173,7 @@ async fn deleted(request: &Request<'_>, since: &str, axis: &Axis) -> Result<Vec<
         is_at_risk: !entry.volumes.is_empty(),
         href,
     });
-    Ok(all.filter(|one| one.is_at_risk || axis.x(&one.time_ms).is_some()).collect())
+    Ok((all.filter(|one| one.is_at_risk || axis.x(&one.time_ms).is_some()).collect(), newer))
 }
 
 /// `None`: the word names a state in another way.

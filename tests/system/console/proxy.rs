@@ -14,6 +14,8 @@ use holdfast_tests::workload::eventually;
 use serde_json::json;
 
 const TOKEN: &str = "the-token-of-the-people";
+/// What the timeline says if the deletions take long to read, or if it has kept an older list.
+const SLOW: &str = "are not marked";
 
 /// `rule` is the content of the location `/holdfast/`.
 fn nginx(site: &Site, pki: &Pki, port: u16, rule: &str) -> tokio::process::Child {
@@ -119,6 +121,7 @@ async fn an_incident_is_seen_and_undone_behind_nginx() {
     browser.shows(&["1 of 1 current", "GMT+9"]).await;
     browser.follow("Passed").await;
     browser.follow("Timeline").await;
+    browser.reload_while(SLOW).await;
     browser.click("//*[@class='deletions']//*[local-name()='a']").await;
     browser.shows(&["deployment shop/checkout", "The list reaches"]).await;
     let undo = browser.copy("kube undelete").await;
@@ -138,6 +141,7 @@ async fn an_incident_is_seen_and_undone_behind_nginx() {
     browser.shows(&["1 disk at risk"]).await;
     browser.inspect("incident-clusters").await;
     browser.follow("vault (").await;
+    browser.reload_while(SLOW).await;
     browser.shows(&["Disk at risk", "holdfast recover"]).await;
     browser.inspect("incident-timeline").await;
     browser.submit("//button[@id='zone']", "").await;
