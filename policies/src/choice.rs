@@ -34,6 +34,8 @@ pub enum Holder {
     FallbackChain,
     /// The part of the log that an agent has not uploaded.
     Spool,
+    /// This machine's record of a commit that the vault lacks. It has no data.
+    Witness,
 }
 
 /// How well a state is known.
@@ -134,6 +136,15 @@ impl Candidate {
     /// The position of a new cluster that begins with it.
     pub fn reach(&self, all: &[Candidate]) -> Position {
         self.unconfirmed.filter(|_| self.keeps_unconfirmed(all)).unwrap_or(self.position)
+    }
+
+    /// The last revision that a store proves to have been served in the vault's timeline, even if
+    /// it cannot restore that.
+    pub fn served(&self) -> Option<i64> {
+        let is_store = !matches!(self.holder, Holder::Member | Holder::FallbackChain);
+        Some(self.bound.revision).filter(|revision| {
+            is_store && self.timeline == Timeline::Current && *revision < i64::MAX
+        })
     }
 
     fn may_hold_more_than(&self, chosen: &Candidate, all: &[Candidate]) -> bool {

@@ -16,6 +16,7 @@ use holdfast_agent::config::{Config, ConfigError, VaultConfig};
 use holdfast_agent::report::notes;
 use holdfast_agent::vaults::sheet::Sheet;
 use holdfast_agent::vaults::{self, ConnectKms, KeyFiles};
+use holdfast_policies::choice::Candidate;
 use holdfast_policies::moment::{Direction, Moment, MomentError};
 use holdfast_policies::outcome::{Answer, Caveat, Failure, Kind, Noted, Outcome};
 use holdfast_restore::plan::shell_line;
@@ -29,7 +30,7 @@ use jiff::{Timestamp, tz::TimeZone};
 use std::env;
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// Default path of the agent's configuration.
 pub(crate) const DEFAULT_CONFIG: &str = holdfast_restore::recover::installation::AGENT_CONFIG;
@@ -131,6 +132,8 @@ pub(crate) struct VaultPlace {
     pub(crate) fingerprint: Option<String>,
     /// Whether every object must be read under its own name, and not from a cache.
     pub(crate) is_drilled: bool,
+    /// Set when the vault is opened, if it lacks a commit that this machine has seen.
+    pub(super) rollback: OnceLock<Candidate>,
 }
 
 impl VaultArguments {
@@ -256,6 +259,7 @@ impl KeyArguments {
         };
         Ok(VaultPlace {
             is_drilled: false,
+            rollback: OnceLock::new(),
             fingerprint: naming.map(|sheet| sheet.fingerprint.clone()),
             sheet,
             is_named_by_sheet,
@@ -305,9 +309,21 @@ impl VaultPlace {
         which: &PointArguments,
         outcome: &Outcome,
     ) -> anyhow::Result<Vault> {
-        let vault = self.open_vault().await?;
+        let mut vault = self.open_vault().await?;
+        // A drill searches all of the log, and a name answers what is hidden.
+        if !self.is_drilled && which.answers().is_empty() {
+            let hidden = VaultPlace::hidden(vault.peek(), LogSearch::Missing).await;
+            vault = vault.with(hidden.obstacle().cloned());
+        }
         let answers = which.answers_to(&vault, vault.peek().chain()).await;
         Ok(outcome.take(vault.answered_by(&answers)))
+    }
+
+    /// The configuration of this machine's agent, if flags have made it unnecessary and it names
+    /// this store. It is evidence, so one that cannot be read fails nothing.
+    pub(super) fn unasked_config(&self) -> Option<Config> {
+        let config = default_config().ok()?.filter(|_| !self.is_past())?;
+        config.vault.store_number(&self.place.address).map(|_| config)
     }
 
     /// A vault that was moved keeps its fingerprint at both addresses, and an old sheet names the
@@ -413,8 +429,9 @@ impl VaultPlace {
             store = store.as_of(time.as_millisecond()).await?;
             errln!("Reading {} as it was at {time}.", store.address());
         }
+        let config = self.config.clone().or_else(|| self.unasked_config());
         let witnesses =
-            (!self.is_past()).then(|| Witnesses::read(&self.place.address, self.config.as_ref()));
+            (!self.is_past()).then(|| Witnesses::read(&self.place.address, config.as_ref()));
         let read =
             if self.is_drilled { store.clone() } else { store.clone().keeping_small_objects() };
         let (opened, reliefs) = tokio::join!(Vault::open(read, options), reliefs(&store));
@@ -423,8 +440,10 @@ impl VaultPlace {
             Err(error) => return Err(self.explain(&store, error).await),
         };
         let mut noted = Noted::new(()).with(self.other_fingerprint(&vault));
-        if let Some(witnesses) = witnesses {
-            noted = noted.with(witnesses.check(vault.chain()).await);
+        if let Some(witnesses) = witnesses
+            && let Some(lost) = witnesses.check(vault.chain()).await
+        {
+            noted.add(Kind::RolledBack, &self.rollback.get_or_init(|| lost).text);
         }
         // A command that only reads may be looking for the damage that this fails on.
         if let Ok(Some(doubt)) = self.doubt_of_sheet(&vault).await {

@@ -59,9 +59,7 @@ pub(crate) struct DiffArguments {
 
 pub(crate) fn run(arguments: &DiffArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     runtime()?.block_on(async {
-        let open_ended = [&arguments.first, &arguments.second].into_iter();
-        let open_ended = open_ended.min_by_key(|point| (point.answers().len(), point.has_time()));
-        let which = open_ended.unwrap_or(&arguments.second);
+        let which = arguments.first.more_open(&arguments.second);
         let vault = arguments.backup.open_for(which, outcome).await?.vault;
         let select = async |point: &PointArguments| -> anyhow::Result<(Selected, i64)> {
             let selected = point.read(&vault, outcome).await?;

@@ -3,7 +3,7 @@
 use super::target::user_state_directory;
 use holdfast_agent::Config;
 use holdfast_agent::report::state::AgentState;
-use holdfast_policies::outcome::{Caveat, Kind};
+use holdfast_policies::choice::{Candidate, Holder, Position, Quality};
 use holdfast_vault::chain::{Chain, ChainError, Witness};
 use holdfast_vault::store::Address;
 use std::path::PathBuf;
@@ -19,10 +19,7 @@ impl Witnesses {
     /// replica may lag, so only the configuration of the vault itself counts. Whatever cannot be
     /// read is no evidence.
     pub(super) fn read(address: &Address, config: Option<&Config>) -> Witnesses {
-        let usual =
-            config.is_none().then(super::access::default_config).and_then(Result::ok).flatten();
-        let config =
-            config.or(usual.as_ref()).filter(|it| it.vault.store_number(address) == Some(0));
+        let config = config.filter(|it| it.vault.store_number(address) == Some(0));
         let own = user_state_directory(&address.to_string()).ok().and_then(|it| it.read_dir().ok());
         let own = own.into_iter().flatten().flatten().take(MAX_CLUSTERS).map(|it| it.path());
         let all = config.map(|config| config.state_directory.clone()).into_iter().chain(own);
@@ -31,15 +28,18 @@ impl Witnesses {
         )
     }
 
-    /// The caveat if the chain lacks one of those commits.
-    pub(super) async fn check(&self, chain: &Chain) -> Option<Caveat> {
+    /// One of those commits that the chain lacks.
+    pub(super) async fn check(&self, chain: &Chain) -> Option<Candidate> {
         let cluster = chain.access().cluster().to_string();
         for (witness, directory) in self.0.iter().filter(|(seen, _)| seen.cluster == cluster) {
             // A store that gives no answer fails the command elsewhere.
             if matches!(chain.check_witness(witness).await, Ok(()) | Err(ChainError::Store(_))) {
                 continue;
             }
-            let text = format!(
+            let position = Position::new(witness.high_water_revision, 0);
+            let mut lost = Candidate::new(Holder::Witness, "", position);
+            lost.quality = Quality::Unreadable;
+            lost.text = format!(
                 "the vault was rolled back: it lacks commit {} with revision {}, which {} records. \
                  `holdfast vault copy` brings a newer copy back; if there is none, stop the agent \
                  and remove that file",
@@ -47,7 +47,7 @@ impl Witnesses {
                 witness.high_water_revision,
                 directory.join("agent.json").display()
             );
-            return Some(Caveat::new(Kind::RolledBack, text));
+            return Some(lost);
         }
         None
     }

@@ -7,7 +7,7 @@ use super::point::PointArguments;
 use anyhow::bail;
 use clap::Args;
 use holdfast_agent::snapshot::import::{Import, import};
-use holdfast_policies::outcome::{Failure, Outcome};
+use holdfast_policies::outcome::{Answer, Failure, Outcome};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
 use std::path::{Path, PathBuf};
@@ -43,6 +43,7 @@ pub(crate) struct Backup {
 #[derive(Clone, Copy)]
 enum Purpose<'a> {
     Inventory,
+    Salvage,
     Read(&'a PointArguments),
     Drill(&'a PointArguments),
 }
@@ -51,6 +52,11 @@ impl InputArguments {
     /// Opens the vault, or imports the file, for a command that lists what it holds.
     pub(crate) async fn open(&self, outcome: &Outcome) -> anyhow::Result<Backup> {
         self.open_in(&std::env::temp_dir(), Purpose::Inventory, outcome).await
+    }
+
+    /// Opens it for a salvage, which fills holes from any of its revisions.
+    pub(crate) async fn open_for_salvage(&self, outcome: &Outcome) -> anyhow::Result<Backup> {
+        self.open_in(&std::env::temp_dir(), Purpose::Salvage, outcome).await
     }
 
     /// Opens it for a command that reads the state `which`, or the history up to it.
@@ -87,6 +93,9 @@ impl InputArguments {
         place.is_drilled = matches!(purpose, Purpose::Drill(_));
         let vault = match purpose {
             Purpose::Inventory => place.open(outcome).await?,
+            Purpose::Salvage => outcome.take(
+                place.open_vault().await?.answered_by(&[Answer::Inventory, Answer::Revision]),
+            ),
             Purpose::Read(which) | Purpose::Drill(which) => place.open_for(which, outcome).await?,
         };
         Ok(Backup { vault, place: Some(place), has_checksum: true })

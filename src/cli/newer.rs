@@ -4,6 +4,7 @@ use super::access::VaultPlace;
 use super::point::PointArguments;
 use super::{failure, replicas};
 use futures::future::OptionFuture;
+use holdfast_agent::Config;
 use holdfast_agent::log::last_spooled_revision;
 use holdfast_agent::vaults;
 use holdfast_agent::vaults::candidates::{Collected, Places, collect};
@@ -74,7 +75,10 @@ async fn compare(
     place: &VaultPlace,
     which: &PointArguments,
 ) -> anyhow::Result<(Noted<Selected>, Vec<Candidate>)> {
-    let (others, state_directory) = elsewhere(place)?;
+    let unasked = place.configured.is_none().then(|| place.unasked_config()).flatten();
+    let (others, state_directory) = elsewhere(place, unasked.as_ref())?;
+    // The newest snapshot is wanted without the log after it.
+    let state_directory = state_directory.filter(|_| !which.is_latest());
     let places = Places::new(&place.place, &others, replicas::TIMEOUT);
     let spooled = state_directory.map(|directory| last_spooled_revision(directory, vault));
     let spooled = async { OptionFuture::from(spooled).await.flatten() };
@@ -83,7 +87,8 @@ async fn compare(
             async { anyhow::Ok(default_state(vault, which.select(vault.chain()).await?).await?) };
         let mut collected = collect(vault, &places, own, spooled).await?;
         catch_up(vault, &mut collected).await;
-        let (caveats, newer) = newer(&collected, true);
+        let (caveats, mut newer) = newer(&collected, true);
+        newer.extend(place.rollback.get().cloned());
         return Ok((collected.state.selected.with(caveats), newer));
     }
     let has_others = !others.is_empty() || state_directory.is_some();
@@ -156,8 +161,11 @@ fn newer(collected: &Collected, is_default: bool) -> (Vec<Caveat>, Vec<Candidate
 }
 
 /// The other stores and the state directory of a configuration that names this store.
-fn elsewhere(place: &VaultPlace) -> anyhow::Result<(Vec<vaults::VaultPlace>, Option<&Path>)> {
-    let configured = place.configured.as_ref();
+fn elsewhere<'a>(
+    place: &'a VaultPlace,
+    unasked: Option<&'a Config>,
+) -> anyhow::Result<(Vec<vaults::VaultPlace>, Option<&'a Path>)> {
+    let configured = place.configured.as_ref().or(unasked.map(|config| &config.vault));
     let Some(config) = configured.filter(|one| one.store_number(&place.place.address).is_some())
     else {
         return Ok((Vec::new(), None));
@@ -167,7 +175,7 @@ fn elsewhere(place: &VaultPlace) -> anyhow::Result<(Vec<vaults::VaultPlace>, Opt
     let mut stores = own.replicas(config)?;
     stores.insert(0, own);
     stores.retain(|store| store.address != place.place.address);
-    Ok((stores, place.config.as_ref().map(|config| config.state_directory.as_path())))
+    Ok((stores, place.config.as_ref().or(unasked).map(|config| config.state_directory.as_path())))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use holdfast_vault::Vault;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::restorable::{RecoveryPoint, Restorable, Scope};
 use jiff::{Timestamp, tz::TimeZone};
+use std::cmp::Reverse;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
@@ -164,9 +165,11 @@ impl PointArguments {
             .filter(|_| !self.is_default())
     }
 
-    /// Whether `--time` is given.
-    pub(crate) fn has_time(&self) -> bool {
-        self.time.is_some()
+    /// Of two choices, the one that depends more on what was written last.
+    pub(crate) fn more_open<'a>(&'a self, other: &'a PointArguments) -> &'a PointArguments {
+        std::cmp::min_by_key(self, other, |point| {
+            (point.answers().len(), point.time.as_ref().map(|time| Reverse(time.timestamp())))
+        })
     }
 
     /// Whether `--snapshot` is given.
@@ -176,7 +179,7 @@ impl PointArguments {
 
     /// Whether [`PointArguments::reaches_beyond`] can be true.
     pub(crate) fn may_reach_beyond(&self) -> bool {
-        self.snapshot.is_none() || self.revision.is_some()
+        !self.answers().contains(&Answer::Snapshot)
     }
 
     /// Whether another store's newer revisions could change the choice.
@@ -184,7 +187,7 @@ impl PointArguments {
         match (self.revision, &self.time) {
             (Some(revision), _) => revision > newest.revision,
             (_, Some(time)) => time.timestamp().as_millisecond() > newest.time_ms,
-            _ => self.snapshot.is_none(),
+            _ => self.may_reach_beyond(),
         }
     }
 

@@ -16,7 +16,7 @@ use crate::cli::document::Document;
 use anyhow::{bail, ensure};
 use clap::{Arg, Args};
 use connection::Connection;
-use holdfast_policies::outcome::{Failure, Kind, Outcome};
+use holdfast_policies::outcome::{Caveat, Failure, Kind, Outcome};
 use holdfast_restore::browse::{KeyRange, is_kubernetes};
 use holdfast_restore::revert::{self, Cover, Extent, Plan, RevertError};
 use holdfast_restore::select::Selected;
@@ -144,24 +144,25 @@ impl RevertArguments {
             && which.reaches_beyond(newest)
         {
             consent::show(outcome);
-            self.wait_for_log(vault, now).await?;
+            let has_log = self.wait_for_log(vault, now).await?;
             let newest = revert::newest_point(vault.chain()).await?.unwrap_or(newest).revision;
             if newest < now {
                 let text = format!(
                     "the vault ends at revision {newest}, and etcd is at {now}; \
                      `holdfast backup` stores the later changes"
                 );
-                outcome.add(Kind::EarlierState, text);
+                let is_doubt = has_log && which.is_by_deletion();
+                outcome.add(if is_doubt { Kind::LogBehind } else { Kind::EarlierState }, text);
             }
         }
-        let selected = which.select_whole(vault).await?;
-        if selected.obstacle().is_some() && !which.is_numbered() {
-            let revision = revision(vault, selected.peek());
+        let selected = outcome.take(which.select_whole(vault).await?);
+        if outcome.caveats().iter().any(Caveat::stops) && !which.is_numbered() {
+            let revision = revision(vault, &selected);
             errln!(
                 "If revision {revision} is the state that you mean, give --revision {revision}."
             );
         }
-        Ok(outcome.take(selected))
+        Ok(selected)
     }
 
     /// Returns false if the vault has no log.

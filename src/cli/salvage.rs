@@ -10,7 +10,8 @@ use super::progress::Progress;
 use super::runtime;
 use anyhow::{Context, ensure};
 use clap::Args;
-use holdfast_policies::outcome::{Answer, Failure, Outcome};
+use holdfast_policies::choice::Candidate;
+use holdfast_policies::outcome::{Answer, Failure, Kind, Outcome};
 use holdfast_restore::export::{Destination, Exported};
 use holdfast_restore::plan::shell_line;
 use holdfast_restore::salvage::{self, Backup, MemberFiles, Report, Verdict};
@@ -53,13 +54,19 @@ pub(crate) fn run(arguments: &SalvageArguments, outcome: &Outcome) -> anyhow::Re
     arguments.check_destination()?;
     let backup =
         arguments.has_backup().then(|| runtime()?.block_on(arguments.read_backup(outcome)));
-    let backup = backup.transpose()?;
+    let (backup, newer) = backup.transpose()?.unzip();
     consent::show(outcome);
 
     let progress = Progress::start("Salvaging", files.progress(arguments.to.is_some()));
     let salvaged = files.salvage(backup)?;
     let (report, is_empty) = (&salvaged.report, salvaged.report.verdict() == Verdict::Nothing);
     outcome.extend_shown(salvage::caveats(report));
+    let known = report.later_backup.unwrap_or(report.revision);
+    let newer = newer.iter().flatten().filter(|store| !is_empty && store.served() > Some(known));
+    if let Some(Candidate { bound, text, .. }) = newer.max_by_key(|store| store.served()) {
+        let text = format!("the cluster has reached revision {}: {text}", bound.revision);
+        outcome.add(Kind::LaterWrites, text);
+    }
     // The report is a result too, so a file that is held back is no refusal.
     let permit = outcome.permit().ok();
     let to = arguments.to.as_deref().filter(|_| !is_empty).zip(permit.as_ref());
@@ -95,15 +102,17 @@ impl SalvageArguments {
         Ok(())
     }
 
-    async fn read_backup(&self, outcome: &Outcome) -> anyhow::Result<Backup> {
-        let mut opened = self.backup.open(outcome).await?;
-        let selected = PointArguments::default().select(opened.vault.chain()).await?;
+    /// The backup, and what may hold more.
+    async fn read_backup(&self, outcome: &Outcome) -> anyhow::Result<(Backup, Vec<Candidate>)> {
+        let mut opened = self.backup.open_for_salvage(outcome).await?;
+        let (source, newest) = ((&opened.vault, opened.place.as_ref()), PointArguments::default());
+        let (selected, newer) = super::newer::select_among(source, &newest).await?;
         // The backup only fills holes, so any of its revisions will do.
         let selected = outcome.take(selected.answered_by(&[Answer::Revision]));
         let state = StateReader::open(&mut opened.vault, &selected).await?;
         let total = state.reader.fetch_bytes();
         let _progress = Progress::reading("Reading the backup", opened.vault.store(), total);
-        Ok(salvage::backup_of(&state, &std::env::temp_dir()).await?)
+        Ok((salvage::backup_of(&state, &std::env::temp_dir()).await?, newer))
     }
 
     fn next_steps(&self, report: &Report, may_write: bool, written: Option<&Exported>) -> String {

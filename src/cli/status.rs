@@ -79,7 +79,7 @@ pub(crate) fn run(arguments: &StatusArguments, outcome: &Outcome) -> anyhow::Res
         let (now, max_age) = (now_ms(), arguments.max_age);
         let (mut findings, nodes) = gather(&place, &vault, now).await?;
         let of_opening = outcome.caveats().into_iter();
-        findings.objections.splice(..0, of_opening.filter_map(as_objection));
+        findings.objections.splice(..0, of_opening.filter(|caveat| !caveat.is_note()));
         let verdict = findings.verdict(now, max_age);
         outcome.extend_shown(findings.caveats(now, max_age));
         let notes = findings.notes(&verdict).into_iter();
@@ -94,15 +94,6 @@ pub(crate) fn run(arguments: &StatusArguments, outcome: &Outcome) -> anyhow::Res
             shortfalls.map(|(kind, text)| json!({"kind": kind, "text": text})).collect();
         Ok(Document::object(report))
     })
-}
-
-/// A caveat from opening the vault that must be among the problems. A rollback is harmless for a
-/// list of what the store holds, but not for a recovery.
-fn as_objection(caveat: Caveat) -> Option<Caveat> {
-    match caveat.kind() {
-        Kind::RolledBack => Some(Caveat::new(Kind::RolledBack, caveat.text())),
-        _ => (!caveat.is_note()).then_some(caveat),
-    }
 }
 
 /// Looks into the vault and its replicas.

@@ -271,7 +271,17 @@ fn parse_future_time(text: &str) -> Result<Moment, MomentError> {
 }
 
 async fn pin(arguments: &PinArguments, outcome: &Outcome) -> anyhow::Result<Document> {
-    let mut vault = arguments.vault.resolve(outcome)?.open_to_write(outcome).await?;
+    let place = arguments.vault.resolve(outcome)?;
+    let mut vault = place.open_to_write(outcome).await?;
+    // What the agent has noted may be readable only for its user, and a pin harms nothing.
+    if prune::broken_snapshots(&mut vault, None).await?.contains(&arguments.snapshot) {
+        let text = format!(
+            "snapshot {} cannot be restored; `holdfast vault check` says why",
+            arguments.snapshot
+        );
+        outcome.add(Kind::SnapshotBroken, text);
+        consent::permit(outcome, Consent::Unattended)?;
+    }
     let until = arguments.until.as_ref().map_or(0, |until| until.timestamp().as_millisecond());
     let number = vault.pin(arguments.snapshot, &arguments.reason, until).await?;
     let end = arguments.until.as_ref().map(|until| format!(" until {until}")).unwrap_or_default();

@@ -1,7 +1,7 @@
 //! What a backup leaves out is said: keys of the v2 API, and revisions that the database has lost.
 
 use crate::daemon::logged::{prepare, put, reconfigure, write};
-use crate::daemon::recorded::{MEMBER, json, messages, on_vault, warnings};
+use crate::daemon::recorded::{Damage, MEMBER, files, json, messages, on_vault, warnings};
 use holdfast_peers::{any_etcd, program, run};
 use holdfast_tests::etcd::{Etcd, Options};
 use holdfast_tests::pki::Pki;
@@ -114,6 +114,12 @@ async fn revisions_that_a_database_has_lost_are_an_alarm_and_fail_a_drill() {
         let said = warnings(&output);
         assert!(output.code == 1 && said.contains("has later writes"), "{}", messages(&output));
     }
+    // The choice of the whole snapshot keeps the caveats of the newest one.
+    let commits = files(&site.path("vault"), "/commit/");
+    let lost = Damage::Lost.to(commits.keys().next_back().unwrap());
+    let said = messages(&on_vault(&site, "get first").await);
+    assert!(said.contains("lacks records") && said.contains("WARNING: c/"), "{said}");
+    drop(lost);
     let data_dir = site.path("restored");
     let lacking = site.snapshots().await.pop().unwrap()["number"].clone();
     let line = format!("restore --snapshot {lacking} {MEMBER} --data-dir {}", data_dir.display());

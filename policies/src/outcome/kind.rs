@@ -123,7 +123,7 @@ kinds! {
     /// Only the sheet names the vault, and that has had no backup for a day.
     SheetOutdated => DOUBT.unless(&[Inventory]),
     /// This machine's agent has seen a commit that the vault lacks.
-    RolledBack => LOSS.unless(&[Revision, Snapshot, Answer::EarlierTime, Inventory]),
+    RolledBack => LOSS.unless(&[Revision, Snapshot, Answer::EarlierTime]),
     /// A commit, a ledger or a page of the catalogue is lost.
     ChainDamaged => note("the choice of a state says whether that depends on what is lost"),
     /// A bucket with versions hides objects of the vault.
@@ -347,8 +347,8 @@ kinds! {
 
     /// A part of the member's data is lost or doubtful.
     SalvagePartial => LOSS,
-    /// The backup has later writes than the salvaged state, or the WAL has lost its end.
-    LaterWrites => DOUBT.stops_nothing(),
+    /// A store knows of later writes than the salvaged state, or the WAL has lost its end.
+    LaterWrites => DOUBT.stops_nothing().unless(&[Answer::Survivor]),
     /// The cluster gets an even or a large number of members, or its etcd has a known bug.
     ClusterAdvice => note("the members join as asked; it concerns later failures or upgrades"),
     /// A setting of a new member is unusual, overridden or not checked.

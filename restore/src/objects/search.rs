@@ -211,10 +211,14 @@ impl Search<'_> {
         self.doubt(past.gaps(period), roots.first().map(|root| root.began));
         let end = past.end().served.until_ms;
         let later = format!(
-            "the backup lacks deletions after {}. Run `holdfast backup`, and give its time as --until",
+            "the backup lacks deletions and changes after {}. Run `holdfast backup`, and give its time \
+             as --until",
             text::time(end)
         );
-        self.warn_if(!self.is_current && period.until_ms > end + 1000, Kind::NotAllBack, &later);
+        // With a log, an object is expected back as it was before its last deletion.
+        let has_log = !past.chain.head().log_epochs().is_empty();
+        let kind = if has_log { Kind::LogBehind } else { Kind::NotAllBack };
+        self.warn_if(!self.is_current && period.until_ms > end + 1000, kind, &later);
         let is_inexact = roots.iter().any(|root| !period.contains(root.began.served));
         let inexact = "some deletions in this plan may have begun outside of that time";
         self.warn_if(is_inexact, Kind::SnapshotsOnly, inexact);

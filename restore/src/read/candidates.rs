@@ -54,7 +54,7 @@ pub async fn default_state(
     };
     let (number, revision) = (entry.number, newest.peek().revision(entry.revision));
     let selected = Points::find(vault.chain()).await?.continue_from(base, Until::End).await?;
-    let selected = selected.with([passed_over(number, base)]);
+    let selected = selected.with(newest.caveats().to_vec()).with([passed_over(number, base)]);
     let name = number.to_string();
     let mut incomplete = Candidate::new(Holder::IncompleteSnapshot, &name, Position::default());
     (incomplete.quality, incomplete.bound.revision) = (Quality::Partial, revision);
@@ -89,7 +89,9 @@ pub async fn prefer_whole(
         let points = Points::find(vault.chain()).await?;
         let whole = points.continue_from(base, Until::Revision(revision)).await?;
         if whole.peek().revision(base.revision) == revision {
-            return Ok(whole.with([passed_over(entry.number, base)]));
+            return Ok(whole
+                .with(chosen.caveats().to_vec())
+                .with([passed_over(entry.number, base)]));
         }
     }
     Ok(with_loss_named(vault, chosen, &facts))

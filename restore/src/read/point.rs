@@ -238,7 +238,8 @@ impl<'a> Points<'a> {
             && span.route.through <= through.unwrap_or(span.base.revision)
     }
 
-    /// The state at a revision, in the lineage of a snapshot.
+    /// The state at a revision, in the lineage of a snapshot. The next snapshot may have that very
+    /// revision and other users, so then the named one is preferred.
     ///
     /// # Errors
     /// See [`PointError`].
@@ -248,7 +249,20 @@ impl<'a> Points<'a> {
         revision: i64,
     ) -> Result<Noted<Selected>, PointError> {
         let entry = self.chain.catalogue().get(select_in(self.chain, snapshot)?.peek().number);
-        self.at_revision(revision, Some(entry.map_or(&[][..], |it| &it.lineage_id))).await
+        let lineage = entry.map_or(&[][..], |it| &it.lineage_id);
+        let nearest = self.at_revision(revision, Some(lineage)).await?;
+        let Some(named) = entry.filter(|named| named.revision <= revision) else {
+            return Ok(nearest);
+        };
+        let mut later = self.chain.catalogue().entries().filter(|it| it.number > named.number);
+        if later.find(|it| it.lineage_id == lineage).is_none_or(|next| next.revision != revision)
+            || self.restorable.broken.contains_key(&named.number)
+        {
+            return Ok(nearest);
+        }
+        let own = self.continue_from(named, Until::Revision(revision)).await?;
+        let is_sound = own.obstacle().is_none() && own.peek().revision(named.revision) == revision;
+        Ok(if is_sound { own } else { nearest })
     }
 
     /// The state at a revision, in the newest lineage that has it or in the `only` one.

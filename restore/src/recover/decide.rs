@@ -463,11 +463,25 @@ impl<'a> Judge<'a> {
             .then(|| format!("it has revision {}, and the {origin} has {stored}", cluster.revision))
     }
 
+    /// The doubt if a store knows of writes that the vault cannot restore, and that none of these
+    /// members has.
+    fn later_writes<'b>(&self, members: impl Iterator<Item = &'b Data>) -> Option<Caveat> {
+        let own = members.filter(|data| data.cluster_id == self.seen.cluster_id);
+        let revision = own.map(|data| data.revision).max()?;
+        let store = self.details.served_after(revision.max(self.seen.revision))?;
+        let text = format!(
+            "the members have revision {revision}, but the cluster has reached {}: {}",
+            store.bound.revision, store.text
+        );
+        Some(Caveat::new(Kind::NewerThanMember, text))
+    }
+
     /// What can be said of members that have all which the vault has.
-    fn no_loss(&self) -> &'static str {
-        match self.details.has_fallback_chain() {
-            true => "a fallback chain may have other writes",
-            false => "nothing is lost",
+    fn no_loss(&self, later: Option<&Caveat>) -> &'static str {
+        match (later, self.details.has_fallback_chain()) {
+            (Some(_), _) => "later writes are missing",
+            (None, true) => "a fallback chain may have other writes",
+            (None, false) => "nothing is lost",
         }
     }
 
@@ -485,9 +499,10 @@ impl<'a> Judge<'a> {
         if entry.is_none_or(|it| it.is_learner) || living.is_none() && !is_free {
             return self.join(cluster, entry, stands_alone);
         }
-        let shortfall = self.shortfall(cluster);
-        let loss =
-            if shortfall.is_none() { format!("; {}", self.no_loss()) } else { String::new() };
+        let (shortfall, later) =
+            (self.shortfall(cluster), self.later_writes([cluster].into_iter()));
+        let no_loss = self.no_loss(later.as_ref());
+        let loss = if shortfall.is_none() { format!("; {no_loss}") } else { String::new() };
         let reason = format!("the cluster has a quorum, and this node has its data{loss}");
         let mut decision = Decision::new(Way::Keep, reason);
         decision.caveats.extend(shortfall.map(|it| {
@@ -497,7 +512,7 @@ impl<'a> Judge<'a> {
             );
             Caveat::new(Kind::BehindVault, text)
         }));
-        decision.caveats.extend(differing.iter().map(|it| has_other_data(&it.name)));
+        decision.caveats.extend(differing.iter().map(|it| has_other_data(&it.name)).chain(later));
         Ok(decision)
     }
 
@@ -521,7 +536,8 @@ impl<'a> Judge<'a> {
         let set_aside = apart
             .map(|it| format!("what only this node has, up to revision {}, is lost", it.revision));
         let losses = Vec::from_iter(shortfall.into_iter().chain(set_aside));
-        Ok(if losses.is_empty() { self.no_loss().to_owned() } else { losses.join("; ") })
+        let no_loss = self.no_loss(self.later_writes([cluster].into_iter()).as_ref());
+        Ok(if losses.is_empty() { no_loss.to_owned() } else { losses.join("; ") })
     }
 
     /// `entry`: the member whose data this node has. `differs`: the cluster has other records.
@@ -609,17 +625,23 @@ impl<'a> Judge<'a> {
         }
         if self.can_have_quorum() {
             let is_mute = |it: &Other| matches!(it.seen, Seen::Mute(_));
-            let reason = match self.others(is_mute).next() {
-                Some(_) => {
+            let has_mute = self.others(is_mute).next().is_some();
+            let all = self.seen.others.iter().map(|it| &it.seen).chain([&self.seen.local]);
+            let later = self.later_writes(all.filter_map(Seen::related)).filter(|_| !has_mute);
+            let reason = match has_mute {
+                true => {
                     "with this node a majority runs; members that tell nothing are taken \
                     to have the same history"
                 }
-                None => &format!(
+                false => &format!(
                     "with this node, a majority of the members has its data; {}",
-                    self.no_loss()
+                    self.no_loss(later.as_ref())
                 ),
             };
-            return Ok(Decision::new(Way::Keep, reason));
+            // A member that is alone is compared with the stores when the plan is made.
+            let has_fellows = self.others(|it| it.seen.related().is_some()).next().is_some();
+            let caveats = Vec::from_iter(later.filter(|_| has_fellows));
+            return Ok(Decision { caveats, ..Decision::new(Way::Keep, reason) });
         }
         if let Some(target) = self.seen.join.clone() {
             let seen = self.others(|it| it.is_wanted).map(|it| format!("{}: {}", it.url, it.seen));

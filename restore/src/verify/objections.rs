@@ -27,8 +27,8 @@ pub(super) fn lost_pins(pins: &[Pin], broken: &BTreeSet<u64>, now_ms: i64) -> Ve
 
 /// The objection to a vault without the nodes' files, whose data needs the API server's keys `ids`.
 ///
-/// The key of a KMS is never in a vault. A key that a drill was given is known to exist elsewhere:
-/// prunes keep the newest snapshot that has passed L7, so its facts name such keys.
+/// The key of a KMS is never in a vault. A key that a drill was given is known to exist elsewhere,
+/// for as long as the vault keeps a snapshot that has passed L7 with it.
 #[holdfast_vault::boxed]
 pub(super) async fn unstored_keys(
     chain: &Chain,
@@ -46,8 +46,8 @@ pub(super) async fn unstored_keys(
     }
     let text = format!(
         "no key in the vault opens the Secrets, which need the API server's key {}. Store it with \
-         `controlPlane:` in agent.yaml. If you keep it elsewhere, test that copy with `holdfast \
-         drill --encryption-config FILE`, or run `holdfast status --accept keys-elsewhere`",
+         `controlPlane:` in agent.yaml. If you keep it elsewhere, run `holdfast status --accept \
+         keys-elsewhere`, or test that copy in every drill: `holdfast drill --encryption-config FILE`",
         ids.join(", ")
     );
     (!ids.is_empty()).then(|| Caveat::new(Kind::SecretsLocked, text))

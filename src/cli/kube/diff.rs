@@ -54,9 +54,8 @@ pub(super) async fn run(arguments: &DiffArguments, outcome: &Outcome) -> anyhow:
     let has_names = Selection::parse(&arguments.objects, None)?.has_names();
     let selection =
         arguments.scope.selection(&arguments.objects, has_names.then_some("default"))?;
-    let open_ended = [&arguments.first, &arguments.second].into_iter();
-    let open_ended = open_ended.min_by_key(|point| (point.answers().len(), point.has_time()));
-    let source = arguments.source.open(open_ended.unwrap_or(&arguments.second), outcome).await?;
+    let source =
+        arguments.source.open(arguments.first.more_open(&arguments.second), outcome).await?;
     let points = [
         arguments.first.read(&source.vault, outcome).await?,
         arguments.second.read(&source.vault, outcome).await?,

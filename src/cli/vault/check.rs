@@ -11,7 +11,7 @@ use holdfast_agent::daemon::socket::notify_of_findings;
 use holdfast_agent::vaults::damage::{self, DamagedObject};
 use holdfast_agent::vaults::findings;
 use holdfast_policies::health::{Check, Observation, Subject};
-use holdfast_policies::outcome::{Caveat, Kind, Noted, Outcome};
+use holdfast_policies::outcome::{Caveat, Failure, Kind, Noted, Outcome};
 use holdfast_restore::check::{check_snapshot, faults_line};
 use holdfast_restore::text;
 use holdfast_vault::check::{CheckOptions, CheckReport, Level};
@@ -54,6 +54,10 @@ pub(crate) async fn check(
         _ => Level::L2,
     };
     let chosen: BTreeSet<u64> = arguments.snapshots.iter().copied().collect();
+    if let Some(number) = chosen.iter().find(|it| vault.chain().catalogue().get(**it).is_none()) {
+        let text = format!("there is no snapshot {number}; `holdfast snapshots` lists them");
+        anyhow::bail!(Failure::NotFound.because(text));
+    }
     let objects = vault.chain().state().objects().values();
     let stored = objects.map(|extant| extant.object.size_bytes).sum();
     // The size of single snapshots is unknown until their bodies are read.

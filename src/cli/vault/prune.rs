@@ -131,6 +131,10 @@ pub(crate) async fn prune(
     }
     let state = config.as_ref().map(|config| config.state_directory.as_path());
     options.broken = broken_snapshots(&mut vault, state).await?;
+    if !options.broken.is_empty() {
+        let numbers = Vec::from_iter(options.broken.iter().map(u64::to_string));
+        outln!("Broken, so not counted by the retention rules: snapshot {}", numbers.join(", "));
+    }
     let plan = vault.plan_prune(&options).await?;
     print_plan(&vault, &plan);
     for pin in plan.verdicts.iter().filter(|it| !it.is_kept()).filter_map(|it| pins.get(&it.number))
@@ -210,7 +214,7 @@ fn print_policy(choice: &Choice) {
 
 /// Snapshots that drills, checks or this machine's agent found to be broken. They do not count for
 /// a retention rule, so that they do not replace a good snapshot.
-async fn broken_snapshots(
+pub(super) async fn broken_snapshots(
     vault: &mut Vault,
     state: Option<&Path>,
 ) -> anyhow::Result<BTreeSet<u64>> {
@@ -226,10 +230,6 @@ async fn broken_snapshots(
     // What `status` finds by itself. The prune reports a store that cannot be read.
     let found = Restorable::of(vault.chain(), Scope::All).await;
     broken.extend(found.iter().flat_map(|found| found.broken.keys()));
-    if !broken.is_empty() {
-        let numbers: Vec<String> = broken.iter().map(u64::to_string).collect();
-        outln!("Broken, so not counted by the retention rules: snapshot {}", numbers.join(", "));
-    }
     Ok(broken)
 }
 

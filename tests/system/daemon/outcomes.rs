@@ -1,9 +1,10 @@
 //! Exit code 0 means that a command has given the state that was asked for.
 
 use super::logged::*;
+use super::recorded::{configured, messages};
 use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
-use holdfast_tests::etcd::Etcd;
+use holdfast_tests::etcd::{Etcd, Options, run};
 use holdfast_tests::site::Site;
 use holdfast_tests::workload::eventually;
 use serde_json::Value;
@@ -109,9 +110,12 @@ async fn a_time_is_in_doubt_between_other_users_and_in_a_gap_but_not_after_the_l
 async fn this_machine_knows_a_vault_that_was_rolled_back_and_the_sheet_of_another() {
     let (etcd, site, other) = (Etcd::start(any_etcd()).await, Site::on_disk(), Site::on_disk());
     prepare(&site, &etcd).await;
+    let early = moment().await;
+    site.back_up().await;
     let (between, before) = (moment().await, files(&site.path("vault")));
     write(&etcd.client(), [put("key", "new", 0)]).await;
     site.back_up().await;
+    let after = moment().await;
     assert_ends(&site, &between, 0, &[]).await;
 
     let created = other.init().await;
@@ -128,6 +132,95 @@ async fn this_machine_knows_a_vault_that_was_rolled_back_and_the_sheet_of_anothe
         .for_each(|path| std::fs::remove_file(path).unwrap());
     assert_ends(&site, "", 1, &["rolled_back"]).await;
     assert_ends(&site, "--revision 2", 0, &[]).await;
+
+    let [early, after] = [early, after].map(|flag| flag.replace("--time ", ""));
+    let stored = files(&site.path("vault"));
+    for (line, code) in [
+        (&*format!("diff {early} {early}"), 0),
+        (&format!("diff {early} {after}"), 2),
+        (&format!("diff {after} {early}"), 2),
+        ("snapshots", 3),
+        ("vault check", 1),
+        ("vault prune --keep-last 1 --grace 0s", 1),
+        ("vault pin 2 --reason later", 1),
+    ] {
+        let output = configured(&site, line).await;
+        assert_eq!(output.code, code, "{line}: {}", messages(&output));
+        assert!(output.err.contains("was rolled back"), "{line}: {}", output.err);
+    }
+    let commits = |all: Vec<PathBuf>| {
+        all.iter().filter(|it| it.to_string_lossy().contains("/commit/")).count()
+    };
+    assert_eq!(commits(files(&site.path("vault"))), commits(stored));
+}
+
+#[tokio::test]
+async fn a_revision_that_two_snapshots_have_gets_the_users_of_the_named_one() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let mut agent = active(&site).await;
+    agent.stored(write(&etcd.client(), [put("key", "logged", 0)]).await).await;
+    drop(agent);
+    etcd.ctl(&["user", "add", "later", "--no-password"]);
+    site.back_up().await;
+    let numbers = Vec::from_iter(site.snapshots().await.iter().map(|it| it["number"].to_string()));
+    for (number, users) in [(&numbers[0], ""), (numbers.last().unwrap(), "later")] {
+        let options = ["--revision", "3", "--snapshot", number];
+        let data_dir = site.restore(&format!("from-{number}"), "3.6", &options).await;
+        let restored = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data_dir)).await;
+        assert_eq!(restored.ctl(&["user", "list"]).trim(), users);
+    }
+}
+
+#[tokio::test]
+async fn a_check_or_a_pin_of_a_snapshot_that_is_not_there_fails() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let number = site.snapshots().await[0]["number"].clone();
+    let unknown = configured(&site, "vault check --snapshot 99").await;
+    assert!(unknown.code == 1 && unknown.err.contains("no snapshot 99"), "{}", unknown.err);
+    let segments =
+        files(&site.path("vault")).into_iter().filter(|it| it.to_string_lossy().contains("/seg/"));
+    segments.for_each(|path| std::fs::remove_file(path).unwrap());
+    assert_eq!(configured(&site, &format!("vault check --snapshot {number}")).await.code, 1);
+    let pin = configured(&site, &format!("vault pin {number} --reason upgrade")).await;
+    assert!(pin.code == 1 && pin.err.contains("cannot be restored"), "{}", messages(&pin));
+}
+
+#[tokio::test]
+async fn the_last_deletion_is_in_doubt_while_the_log_is_behind() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let (mut agent, client) = (active(&site).await, etcd.client());
+    write(&client, [put("key", "old", 0)]).await;
+    agent.stored(write(&client, [delete("key")]).await).await;
+    drop(agent);
+    write(&client, [put("key", "new", 0)]).await;
+    let revision = write(&client, [delete("key")]).await;
+    let revert = configured(&site, "revert key --before-delete --yes --wait 0s").await;
+    assert!(revert.code == 1 && revert.err.contains("give --revision 3"), "{}", messages(&revert));
+    assert_eq!(contents::revision(&client).await.unwrap(), revision);
+}
+
+#[tokio::test]
+async fn a_salvage_of_an_old_disk_falls_short_if_this_machine_knows_of_later_writes() {
+    let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    etcd.stop().await;
+    let (old, before) = (site.path("old"), files(&site.path("vault")));
+    let member = etcd.database().ancestors().nth(3).unwrap().to_owned();
+    run(std::process::Command::new("cp").arg("-a").args([&member, &old]));
+    etcd.boot().await;
+    write(&etcd.client(), [put("key", "new", 0)]).await;
+    site.back_up().await;
+    let added = files(&site.path("vault")).into_iter().filter(|path| !before.contains(path));
+    added.for_each(|path| std::fs::remove_file(path).unwrap());
+    let salvage = configured(&site, &format!("salvage {}", old.display())).await;
+    assert!(
+        salvage.code == 3 && salvage.err.contains("reached revision 3"),
+        "{}",
+        messages(&salvage)
+    );
 }
 
 #[tokio::test]

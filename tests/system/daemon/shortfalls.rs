@@ -196,9 +196,8 @@ async fn a_newer_state_in_another_store_is_named() {
     let (lost, site) = (Damage::Lost.to(&newest), &log.site);
     let export = format!("vault export --to {}", site.path("export.db").display());
     let advice = format!("the replica {} has a newer state, revision 4", replica.url());
-    for line in
-        [plan(site, ""), plan(site, "--revision 4"), plan(site, "--before-delete key"), export]
-    {
+    let options = ["", "--revision 4", "--before-delete key", "--snapshot latest"];
+    for line in options.map(|options| plan(site, options)).into_iter().chain([export]) {
         let output = configured(site, &line).await;
         assert!(output.code == 1 && messages(&output).contains(&advice), "{line}");
     }

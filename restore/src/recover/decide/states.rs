@@ -52,6 +52,11 @@ impl Situation {
 }
 
 impl Details {
+    /// The store that knows of the latest write, if that is after this revision.
+    pub(super) fn served_after(&self, revision: i64) -> Option<&Candidate> {
+        self.stores.iter().filter(|it| it.served() > Some(revision)).max_by_key(|it| it.served())
+    }
+
     pub(super) fn has_fallback_chain(&self) -> bool {
         self.stores.iter().any(|store| store.holder == Holder::FallbackChain)
     }

@@ -85,6 +85,29 @@ fn a_cluster_that_serves_less_than_the_vault_is_no_success() {
 }
 
 #[test]
+fn members_that_lack_writes_which_a_store_knows_of_are_no_success() {
+    let decided = |words: &[&str], holder, served| {
+        let at = |holder, revision| {
+            choice::Candidate::new(holder, "", choice::Position::new(revision, 0))
+        };
+        let details = Details {
+            stores: vec![at(Holder::Vault, VAULT), at(holder, served)],
+            ..Details::default()
+        };
+        let decision = decide_with(Origin::Vault, (&situation(words), &details), &[]).unwrap();
+        (decision.reason.contains("nothing is lost"), decision.caveats.iter().any(Caveat::stops))
+    };
+    for holder in [Holder::Replica, Holder::Spool, Holder::Witness] {
+        for (words, revision) in [(["q", "q", "q"], 200), (["100", "110", "-"], 110)] {
+            assert_eq!(decided(&words, holder, revision), (true, false));
+            assert_eq!(decided(&words, holder, revision + 1), (false, true));
+        }
+        // A join takes nothing from the cluster.
+        assert_eq!(decided(&["-", "q", "q"], holder, 201), (false, false));
+    }
+}
+
+#[test]
 fn an_empty_cluster_is_a_remaining_step_only_beside_a_node_that_has_its_data() {
     let is_note = |words: &[&str]| decide(&situation(words), &[]).unwrap().caveats[0].is_note();
     assert!(is_note(&["e", "e", "e"]));

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use holdfast_core::salvage::Doubt;
+use holdfast_core::salvage::{Doubt, Verdict};
 use holdfast_policies::outcome::{Caveat, Kind};
 
 use super::survey::Survey;
@@ -18,6 +18,8 @@ pub(crate) struct Damage {
     pub(crate) revision: i64,
     /// Whether that gives the member's state at this revision.
     pub(crate) is_consistent: bool,
+    /// Whether it also proves that no write followed.
+    is_exact: bool,
     /// The highest revision that the member may have served.
     pub(crate) highest: i64,
     /// The first keys whose values look damaged, as text.
@@ -31,11 +33,22 @@ impl Damage {
             cause: report.damage.first()?.clone(),
             revision: report.revision,
             is_consistent: report.is_consistent(),
+            is_exact: report.verdict() == Verdict::Exact,
             damaged_keys: damaged.take(20).map(|(key, _)| key.escape_ascii().to_string()).collect(),
             highest: Some(report.highest_revision)
                 .filter(|highest| *highest < i64::MAX)
                 .unwrap_or(report.revision.saturating_add_unsigned(report.lost_entries)),
         })
+    }
+
+    fn caveat(&self, details: &str) -> Option<Caveat> {
+        if !self.is_consistent {
+            let text =
+                format!("keys may be missing, outdated or damaged; before you go on, {details}");
+            return Some(Caveat::new(Kind::SurvivorDamaged, text));
+        }
+        let text = format!("writes may have followed revision {}; {details}", self.revision);
+        (!self.is_exact).then(|| Caveat::new(Kind::LaterWrites, text))
     }
 
     /// What remains to do on a node that has continued from the salvage.
@@ -54,8 +67,9 @@ impl fmt::Display for Damage {
             revision if self.is_consistent && self.highest > revision => {
                 write!(f, "a salvage gives revision {revision}, without the writes after it")
             }
+            revision if self.is_exact => write!(f, "a salvage gives revision {revision} exactly"),
             revision if self.is_consistent => {
-                write!(f, "a salvage gives revision {revision} exactly")
+                write!(f, "a salvage gives revision {revision}, and writes may have followed it")
             }
             revision => write!(f, "a salvage gives revision {revision} only in part"),
         }
@@ -80,13 +94,28 @@ impl Survey {
 
     /// The caveat of a recovery that continues from a partial salvage.
     pub(crate) fn partial_salvage(&self, way: Way) -> Option<Caveat> {
-        self.damage.as_ref().filter(|damage| way == Way::Survivor && !damage.is_consistent)?;
-        let details = self.salvage_advice();
-        let text = format!("keys may be missing, outdated or damaged; before you go on, {details}");
-        Some(Caveat::new(Kind::SurvivorDamaged, text))
+        self.damage.as_ref().filter(|_| way == Way::Survivor)?.caveat(&self.salvage_advice())
     }
 
     pub(crate) fn salvage_advice(&self) -> String {
         format!("`holdfast salvage {}` has the details", self.place.data_dir.display())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_exact_salvage_is_continued_without_a_caveat() {
+        let kind = |change: fn(&mut Report)| {
+            let mut report = Report::default();
+            (report.revision, report.damage) = (7, vec!["a file is damaged".to_owned()]);
+            change(&mut report);
+            Damage::of(&report).unwrap().caveat("").map(|caveat| caveat.kind())
+        };
+        assert_eq!(kind(|_| {}), None);
+        assert_eq!(kind(|report| report.lost_entries = 1), Some(Kind::LaterWrites));
+        assert_eq!(kind(|report| report.doubts.push(String::new())), Some(Kind::SurvivorDamaged));
     }
 }

@@ -142,7 +142,10 @@ impl DrillRun<'_> {
             let legend = holdfast_policies::level::legend(7);
             self.note(&format!("L7 is not proven: {obstacle} {legend}"));
             self.caveats.extend(self.locked_secrets(chain, census).await);
-            self.skip_api_server("not every object can be read");
+            let lacking = census.lacking_keys();
+            if lacking.is_empty() || lacking.iter().any(|id| !id.starts_with("kms:")) {
+                self.skip_api_server("not every object can be read");
+            }
             return Ok(());
         }
         self.serve_objects(decoded).await?;

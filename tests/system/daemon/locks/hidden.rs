@@ -127,6 +127,8 @@ async fn hidden_end_of_the_log_is_noticed_by_commands_and_a_hidden_segment_by_th
         let line = site.on_vault(&[&restore[..], &[data_dir.to_str().unwrap()]].concat());
         let refusal = site.refuse(&line).await;
         assert!(advised_time(&refusal).is_some(), "{refusal}");
+        let listed = site.run(&site.on_vault(&["ls"])).await;
+        assert!(listed.code == 3 && advised_time(&listed.err).is_some(), "{}", listed.err);
 
         // Of the same length, so that no plain listing shows it.
         let site = Site::on_s3(&s3, "backups/zone");
