@@ -46,6 +46,7 @@ mod store;
 mod succession;
 mod trust;
 mod two_agents;
+mod unfit_nodes;
 mod users;
 mod versions;
 mod watch_bugs;

@@ -445,6 +445,19 @@ mod tests {
     }
 
     #[test]
+    fn a_step_remains_if_the_new_files_lack_the_old_owner_or_label() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut place = Place::inspect(folder.path()).unwrap();
+        assert!(ownership(&place, None).is_none());
+        let unlabelled = ownership(&place, Some(b"etcd_var_lib_t")).unwrap();
+        place.owner = Some((folder.path().metadata().unwrap().uid() + 1, 0));
+        let unowned = ownership(&place, None).unwrap();
+        for (caveat, step) in [(unlabelled, "`restorecon -R /"), (unowned, "`chown -R ")] {
+            assert!(caveat.kind() == Kind::OwnerNotSet && caveat.text().contains(step));
+        }
+    }
+
+    #[test]
     fn undo_command_is_quoted_for_a_shell() {
         let plain = report("/var/lib/etcd", Some("/var/lib/etcd.holdfast-1")).to_string();
         assert!(plain.contains("back: holdfast undo --data-dir /var/lib/etcd\n"), "{plain}");

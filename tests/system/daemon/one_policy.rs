@@ -154,3 +154,14 @@ async fn a_standby_keeps_the_replica_that_the_writer_lacks_and_is_missed_when_it
     writer.says(503, NEGLECTED).await;
     assert!(on_vault(&site, "status").await.out.contains(NEGLECTED));
 }
+
+#[tokio::test]
+async fn a_backup_falls_short_if_its_policy_cannot_be_recorded() {
+    let (_etcd, site, _) = generous_and_sparing().await;
+    let record = record(&site);
+    std::fs::remove_file(&record).unwrap();
+    std::fs::create_dir_all(record.join("in-the-way")).unwrap();
+    site.back_up_short("cannot record this node's policy").await;
+    std::fs::remove_dir_all(&record).unwrap();
+    site.back_up().await;
+}

@@ -220,6 +220,25 @@ async fn an_early_loss_does_not_cost_later_backups_nor_does_late_versioning() {
 
 #[tokio::test]
 #[ignore = "needs S3 servers"]
+async fn a_new_vault_over_a_hidden_one_needs_consent() {
+    let (s3, etcd) = servers(Kind::Minio).await;
+    let mut site = backed_up(&s3, &etcd, "").await;
+    // Unlike AWS, this server lists folders that have only hidden objects.
+    let empty = "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n<ListBucketResult/>";
+    let proxy = intercept(&s3, ("list-type=2&prefix=prod%2Fc%2F ", empty)).await;
+    site.add_variable("AWS_ENDPOINT_URL", &proxy);
+    delete_all(&s3).await;
+    let keys = site.keys().display().to_string();
+    let init = ["vault", "init", site.url(), "--keys", &keys, "-o", "json", "--accept-partial"];
+    for (words, code) in [(&init[..7], 1), (&init[..], 3)] {
+        let output = site.run(words).await;
+        assert!(output.code == code && output.out.contains("vault_hidden"), "{}", output.out);
+        assert!(advised_time(&output.err).is_some(), "{}", output.err);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
 async fn agent_keeps_a_hidden_vault_locked() {
     for kind in KINDS {
         let (s3, etcd) = servers(kind).await;
@@ -502,20 +521,38 @@ async fn store_that_is_filled_with_another_history_is_read_in_the_last_one() {
     }
 }
 
-/// Passes requests on to `target`, but refuses to list the versions of commits.
-async fn refuse_listing(mut near: TcpStream, target: String) -> std::io::Result<()> {
+/// The endpoint of a proxy of the store that gives this answer to requests with these words.
+async fn intercept(s3: &S3, rule: (&'static str, &'static str)) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, target) = (listener.local_addr().unwrap(), s3.endpoint().replace("http://", ""));
+    tokio::spawn(async move {
+        while let Ok((near, _)) = listener.accept().await {
+            tokio::spawn(forward(near, target.clone(), rule));
+        }
+    });
+    format!("http://{address}")
+}
+
+async fn forward(
+    mut near: TcpStream,
+    target: String,
+    (words, own_answer): (&str, &str),
+) -> std::io::Result<()> {
     let mut far = TcpStream::connect(target).await?;
     let (mut request, mut answer) = (vec![0; 1 << 16], vec![0; 1 << 16]);
     loop {
         tokio::select! {
-            Ok(length @ 1..) = near.read(&mut request) => {
-                if String::from_utf8_lossy(&request[..length]).contains("commit%2F&versions") {
-                    return near.write_all(b"HTTP/1.1 403 No\r\nconnection: close\r\n\r\n").await;
+            length = near.read(&mut request) => match &request[..length?] {
+                [] => return Ok(()),
+                part if String::from_utf8_lossy(part).contains(words) => {
+                    return near.write_all(own_answer.as_bytes()).await;
                 }
-                far.write_all(&request[..length]).await?;
-            }
-            Ok(length @ 1..) = far.read(&mut answer) => near.write_all(&answer[..length]).await?,
-            else => return Ok(()),
+                part => far.write_all(part).await?,
+            },
+            length = far.read(&mut answer) => match &answer[..length?] {
+                [] => return Ok(()),
+                part => near.write_all(part).await?,
+            },
         }
     }
 }
@@ -525,16 +562,11 @@ async fn refuse_listing(mut near: TcpStream, target: String) -> std::io::Result<
 async fn check_fails_if_it_cannot_search() {
     let (s3, etcd) = servers(Kind::Minio).await;
     let site = backed_up(&s3, &etcd, "").await;
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, target) = (listener.local_addr().unwrap(), s3.endpoint().replace("http://", ""));
-    tokio::spawn(async move {
-        while let Ok((near, _)) = listener.accept().await {
-            tokio::spawn(refuse_listing(near, target.clone()));
-        }
-    });
+    let refusal = "HTTP/1.1 403 No\r\nconnection: close\r\n\r\n";
+    let proxy = intercept(&s3, ("commit%2F&versions", refusal)).await;
     let mut check =
         tokio::process::Command::from(site.command(&site.on_vault(&["vault", "check"])));
-    let output = check.env("AWS_ENDPOINT_URL", format!("http://{address}")).output().await.unwrap();
+    let output = check.env("AWS_ENDPOINT_URL", proxy).output().await.unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success() && said.contains("cannot search"), "{said}");
 }
