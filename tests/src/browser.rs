@@ -106,17 +106,32 @@ impl Browser {
         self.on_element(xpath, "value", json!({"text": text})).await;
     }
 
-    /// Types what leads to another page, and waits for that.
-    pub async fn submit(&self, xpath: &str, text: &str) {
+    /// Does what leads to another page, and waits for that.
+    async fn navigate(&self, xpath: &str, action: impl Future<Output = ()>) {
         self.evaluate("window.isOld = true").await;
-        self.keys(xpath, &format!("{text}{ENTER}")).await;
+        action.await;
         let is_new = "!window.isOld && document.readyState == 'complete'";
         eventually(async || (self.evaluate(is_new).await == true).then_some(()).ok_or(xpath)).await;
     }
 
-    /// Follows the first link with this text, by keyboard.
+    /// Types what leads to another page, and waits for that.
+    pub async fn submit(&self, xpath: &str, text: &str) {
+        self.navigate(xpath, self.keys(xpath, &format!("{text}{ENTER}"))).await;
+    }
+
+    /// Follows the first link with this text, by keyboard. The key goes to the focus, because a
+    /// list that refreshes itself can replace its links faster than a busy driver types into one.
     pub async fn follow(&self, text: &str) {
-        self.submit(&format!("//a[contains(., '{text}')]"), "").await;
+        let xpath = format!("//a[contains(., '{text}')]");
+        let focus = format!(
+            "(link => (link?.focus(), document.activeElement === link))\
+             (document.evaluate({xpath:?}, document).iterateNext())"
+        );
+        eventually(async || (self.evaluate(&focus).await == true).then_some(()).ok_or(&xpath))
+            .await;
+        let strokes = ["keyDown", "keyUp"].map(|kind| json!({"type": kind, "value": ENTER}));
+        let press = json!({"actions": [{"type": "key", "id": "keyboard", "actions": strokes}]});
+        self.navigate(&xpath, async { drop(self.call("actions", press).await) }).await;
     }
 
     /// Waits until the page shows all these texts.
