@@ -242,3 +242,18 @@ async fn a_database_file_is_in_doubt_if_the_wal_beside_it_goes_on() {
     let refusal = site.refuse(&["vault", "export", "--file", &database, "--to", &to]).await;
     assert!(refusal.contains("holdfast salvage"), "{refusal}");
 }
+
+#[tokio::test]
+async fn a_diff_is_in_doubt_if_the_log_cannot_be_listed() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let mut agent = active(&site).await;
+    agent.stored(write(&etcd.client(), [put("key", "logged", 0)]).await).await;
+    drop(agent);
+    let line = site.on_vault(&["diff", "latest", "latest"]);
+    site.succeed(&line).await;
+    let object = super::recorded::files(&site.path("vault"), "/log/").pop_first().unwrap().0;
+    std::os::unix::fs::symlink(".", object.with_file_name("loop")).unwrap();
+    let diff = site.run(&line).await;
+    assert!(diff.code == 2 && diff.err.contains("may have later changes"), "{}", messages(&diff));
+}
