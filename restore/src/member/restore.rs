@@ -447,6 +447,7 @@ mod tests {
     #[test]
     fn a_step_remains_if_the_new_files_lack_the_old_owner_or_label() {
         let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir(folder.path().join("member")).unwrap();
         let mut place = Place::inspect(folder.path()).unwrap();
         assert!(ownership(&place, None).is_none());
         let unlabelled = ownership(&place, Some(b"etcd_var_lib_t")).unwrap();

@@ -74,7 +74,7 @@ async fn recover_objects_to_an_open_etcd_and_to_invalid_or_damaged_files() {
     back_up_node(&site, "127.0.0.1", "").await;
     let earlier = files(&site.path("vault"), "/files/");
     back_up_node(&site, "127.0.0.1", "Nice=1").await;
-    let at = format!("--files-at {}", moment(between_ms().await + 1000));
+    let at = format!("--files-at {}", moment(between_ms().await));
     assert_eq!(plan(""), (0, String::new()));
 
     let mut versions = files(&site.path("vault"), "/files/").into_keys();
