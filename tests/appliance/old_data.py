@@ -320,8 +320,10 @@ def old_member_that_prevents_an_election() -> None:
             wait_for("a write", lambda: old[0].call("kv/put", key=b"apart"))
             wipe(old[1])
         start(sound, old[1])
-        sound.says("If none comes")
-        sound.refuses("member status", "member", "recover")
+        # Depending on who stops first, the members get to their question with or without a person.
+        wait_for("advice or a question", lambda: any(words in sound.state() for words in ("If none comes", "another history")))
+        if "another history" not in sound.state():
+            sound.refuses("member status", "member", "recover")
         sound.says("another history")
         sound.must("member", "recover", "--survivor")
         all_ready(sound, *old)
