@@ -496,8 +496,10 @@ def damaged_last_snapshot() -> None:
     for segment in set(cluster.vault.glob("c/*/seg/*")) - sound:
         segment.write_bytes(bytes(segment.stat().st_size))
     os.kill(server, signal.SIGCONT)
-    assert stop(only, how=signal.SIGTERM) == [1]
-    assert "only on the disk: snapshot" in only.log.read_text()
+    (code,) = stop(only, how=signal.SIGTERM)
+    # If the damage has hit a backup that the agent had begun, the last snapshot mends it.
+    words = {1: "only on the disk: snapshot", 0: "its records are uploaded again"}
+    assert words[code] in only.log.read_text(), code
 
 
 def late_log_object(recovery_point: int = 2) -> None:
