@@ -16,9 +16,10 @@ const HEALTH_KEY: &[u8] = b"health";
 
 impl Handle {
     /// Version of the stored schema. 3.5 doesn't store one, but it stores a term and the members.
+    /// Only what is committed counts: whoever reads this may kill the member, and start an older one.
     pub(super) fn storage_version(&self) -> Option<String> {
-        let reader = self.inner.store.reader();
-        let get = |key: &[u8]| reader.view().get(META, key).ok().flatten();
+        let view = self.inner.store.backend().committed();
+        let get = |key: &[u8]| view.get(META, key).ok().flatten();
         match get(STORAGE_VERSION) {
             Some(stored) => String::from_utf8(stored.to_vec()).ok(),
             None if get(TERM).is_some() && get(CONF_STATE).is_some() => Some(V3_5.to_string()),

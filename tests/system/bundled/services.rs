@@ -224,13 +224,10 @@ async fn member_can_be_downgraded_to_3_5_and_upgraded_again() {
         storage(&etcd).await == ("3.5.0".to_owned(), true)
     })
     .await;
-    // If the crash comes before the next commit, the member lowers it again.
+    // The storage version stays lowered after a crash.
     etcd.kill().await;
     etcd.boot().await;
-    until("the downgrade outlasts a crash", async || {
-        storage(&etcd).await == ("3.5.0".to_owned(), true)
-    })
-    .await;
+    assert_eq!(storage(&etcd).await, ("3.5.0".to_owned(), true));
     etcd.stop().await;
     etcd.boot_as("3.5").await;
     assert_eq!(contents::read(&etcd.client()).await.unwrap().records, before.records);
@@ -269,8 +266,7 @@ async fn data_directory_of_3_7_can_be_downgraded_to_3_6() {
         storage(&etcd).await == ("3.6.0".to_owned(), false)
     })
     .await;
-    // As on upstream's server, the status shows the version before the next commit stores it.
-    etcd.stop().await;
+    etcd.kill().await;
     etcd.boot_as("3.6").await;
     let after = contents::read(&etcd.client()).await.unwrap();
     assert_eq!(after.records, before.records);

@@ -139,6 +139,11 @@ impl Backend {
         shared(&self.inner.state).view(u64::MAX)
     }
 
+    /// The state at the last commit, which outlasts a crash.
+    pub fn committed(&self) -> View {
+        View::new(Arc::new(Layer::new()), None, Arc::clone(&shared(&self.inner.state).read), 0)
+    }
+
     /// The number of changed keys in the pending layer. etcd commits at 10,000.
     pub fn pending_changes(&self) -> usize {
         shared(&self.inner.state).pending.len()

@@ -149,6 +149,11 @@ impl Store {
 }
 
 impl Handle {
+    /// The backend with the buckets.
+    pub fn backend(&self) -> &Backend {
+        &self.shared.backend
+    }
+
     /// A reader of the current state.
     pub fn reader(&self) -> Reader {
         // The writer changes revision and view under this lock, so they are consistent here.
