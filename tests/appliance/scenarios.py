@@ -485,21 +485,26 @@ def damaged_last_snapshot() -> None:
     cluster.takes_writes()
     assert only.call("auth/user/add", name="not in the log", password="secret")
     assert only.process
-    (server,), sound = children(only.process.pid), set(cluster.vault.glob("c/*/seg/*"))
+    (server,), agent = children(only.process.pid), only.child("\0agent\0")
     # The kernel holds the member when it writes the body, which comes after the segments.
     bodies = os.open(next(cluster.vault.glob("c/*/body")), os.O_RDONLY)
     fcntl.fcntl(bodies, fcntl.F_SETOWN, server)
     fcntl.fcntl(bodies, fcntl.F_SETSIG, signal.SIGSTOP)
     fcntl.fcntl(bodies, fcntl.F_NOTIFY, fcntl.DN_CREATE)
+    sound = set(cluster.vault.glob("c/*/seg/*"))
     only.process.terminate()
     wait_for("the body", lambda: "T (stopped)" in Path(f"/proc/{server}/status").read_text())
+    if Path(f"/proc/{agent}").exists():
+        # The body is that of the agent's own backup. The last snapshot follows the agent's end.
+        os.kill(server, signal.SIGCONT)
+        stop(only)
+        damaged_last_snapshot()
+        return
     for segment in set(cluster.vault.glob("c/*/seg/*")) - sound:
         segment.write_bytes(bytes(segment.stat().st_size))
     os.kill(server, signal.SIGCONT)
-    (code,) = stop(only, how=signal.SIGTERM)
-    # If the damage has hit a backup that the agent had begun, the last snapshot mends it.
-    words = {1: "only on the disk: snapshot", 0: "its records are uploaded again"}
-    assert words[code] in only.log.read_text(), code
+    assert stop(only, how=signal.SIGTERM) == [1]
+    assert "only on the disk: snapshot" in only.log.read_text()
 
 
 def late_log_object(recovery_point: int = 2) -> None:
