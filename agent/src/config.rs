@@ -104,6 +104,11 @@ impl ConfigError {
     pub fn is_missing(&self) -> bool {
         matches!(self, ConfigError::Read { error, .. } if error.kind() == io::ErrorKind::NotFound)
     }
+
+    /// Whether this user may not read it.
+    pub fn is_forbidden(&self) -> bool {
+        matches!(self, ConfigError::Read { error, .. } if error.kind() == io::ErrorKind::PermissionDenied)
+    }
 }
 
 fn unreadable(error: &io::Error) -> String {

@@ -188,6 +188,11 @@ pub struct Choice<'a> {
     pub objections: Vec<&'a Candidate>,
 }
 
+/// The store that knows of the latest write, if that is after this revision.
+pub fn served_after(stores: &[Candidate], revision: i64) -> Option<&Candidate> {
+    stores.iter().filter(|it| it.served() > Some(revision)).max_by_key(|it| it.served())
+}
+
 /// Chooses the newest state. `None`: no candidate can be used.
 pub fn choose(all: &[Candidate]) -> Option<Choice<'_>> {
     let eligible = all.iter().filter(|candidate| candidate.is_eligible());

@@ -2,7 +2,7 @@
 //!
 //! A restore needs the binary, the keys and the store's address, and nothing else. Keys are read
 //! from files, never from arguments. Flags take precedence over environment variables, these over
-//! `--config`, and that over [`DEFAULT_CONFIG`], which is read only if something is missing. A
+//! `--config`, and that over [`DEFAULT_CONFIG`], which only supplies what is missing. A
 //! recovery sheet supplies the address last, and then the vault must have its fingerprint.
 
 use super::consent::{self, Consent};
@@ -117,6 +117,10 @@ pub(crate) struct VaultPlace {
     pub(crate) place: vaults::VaultPlace,
     /// The agent's configuration, if it belongs to this vault.
     pub(crate) config: Option<Config>,
+    /// That at [`DEFAULT_CONFIG`], if it names this store and is only evidence here.
+    pub(super) unasked: Option<Config>,
+    /// Why that file gives no evidence.
+    invalid_config: Option<ConfigError>,
     /// The configuration's stores, also if another address was given.
     pub(crate) configured: Option<VaultConfig>,
     /// The file with its keys.
@@ -172,7 +176,8 @@ impl VaultArguments {
         let mut place = self.keys.resolve(self.from.as_deref(), outcome)?;
         if self.as_of.is_some() {
             // The agent's notes and its replicas are about the present.
-            (place.as_of, place.config) = (self.as_of, None);
+            (place.config, place.unasked, place.invalid_config) = (None, None, None);
+            place.as_of = self.as_of;
         }
         Ok(place)
     }
@@ -207,9 +212,13 @@ impl KeyArguments {
         outcome: &Outcome,
     ) -> anyhow::Result<VaultPlace> {
         let has_keys = self.keys.is_some() || self.recovery_key_file.is_some() || self.unsealed;
+        let mut unasked = Ok(None);
         let (mut config, config_file) = match &self.config {
             Some(path) => (Some(Config::load(path)?), Some(path.clone())),
-            None if url.is_some() && has_keys => (None, None),
+            None if url.is_some() && has_keys => {
+                unasked = default_config();
+                (None, None)
+            }
             None => (default_config()?, Some(DEFAULT_CONFIG.into())),
         };
         let vault = config.as_ref().map(|config| config.vault.clone());
@@ -222,7 +231,7 @@ impl KeyArguments {
                 // For another vault than its own, only the keys of the default file are used.
                 let is_other = configured.is_ok_and(|configured| configured != given);
                 if is_other && self.config.is_none() {
-                    config = None;
+                    unasked = Ok(config.take());
                 }
                 given
             }
@@ -257,7 +266,15 @@ impl KeyArguments {
             upload_limit: None,
             credentials: self.credentials.or(usual)?,
         };
+        let (unasked, invalid_config) = match unasked {
+            Ok(it) => (it.filter(|it| it.vault.store_number(&place.address).is_some()), None),
+            // A user who may not read it knows as much as on any other machine.
+            Err(error) if error.is_forbidden() => (None, None),
+            Err(error) => (None, Some(error)),
+        };
         Ok(VaultPlace {
+            unasked,
+            invalid_config,
             is_drilled: false,
             rollback: OnceLock::new(),
             fingerprint: naming.map(|sheet| sheet.fingerprint.clone()),
@@ -319,11 +336,9 @@ impl VaultPlace {
         Ok(outcome.take(vault.answered_by(&answers)))
     }
 
-    /// The configuration of this machine's agent, if flags have made it unnecessary and it names
-    /// this store. It is evidence, so one that cannot be read fails nothing.
-    pub(super) fn unasked_config(&self) -> Option<Config> {
-        let config = default_config().ok()?.filter(|_| !self.is_past())?;
-        config.vault.store_number(&self.place.address).map(|_| config)
+    /// The configuration that knows this machine's agent, whether or not the command uses it.
+    pub(super) fn agent_config(&self) -> Option<&Config> {
+        self.config.as_ref().or(self.unasked.as_ref())
     }
 
     /// A vault that was moved keeps its fingerprint at both addresses, and an old sheet names the
@@ -429,9 +444,8 @@ impl VaultPlace {
             store = store.as_of(time.as_millisecond()).await?;
             errln!("Reading {} as it was at {time}.", store.address());
         }
-        let config = self.config.clone().or_else(|| self.unasked_config());
         let witnesses =
-            (!self.is_past()).then(|| Witnesses::read(&self.place.address, config.as_ref()));
+            (!self.is_past()).then(|| Witnesses::read(&self.place.address, self.agent_config()));
         let read =
             if self.is_drilled { store.clone() } else { store.clone().keeping_small_objects() };
         let (opened, reliefs) = tokio::join!(Vault::open(read, options), reliefs(&store));
@@ -444,6 +458,13 @@ impl VaultPlace {
             && let Some(lost) = witnesses.check(vault.chain()).await
         {
             noted.add(Kind::RolledBack, &self.rollback.get_or_init(|| lost).text);
+        }
+        if let Some(error) = &self.invalid_config {
+            let text = format!(
+                "a replica or this machine's agent may know of a newer state, and neither was \
+                 asked: {error}. Correct that file, or name another with --config"
+            );
+            noted.add(Kind::EvidenceUnread, text);
         }
         // A command that only reads may be looking for the damage that this fails on.
         if let Ok(Some(doubt)) = self.doubt_of_sheet(&vault).await {

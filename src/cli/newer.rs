@@ -4,7 +4,6 @@ use super::access::VaultPlace;
 use super::point::PointArguments;
 use super::{failure, replicas};
 use futures::future::OptionFuture;
-use holdfast_agent::Config;
 use holdfast_agent::log::last_spooled_revision;
 use holdfast_agent::vaults;
 use holdfast_agent::vaults::candidates::{Collected, Places, collect};
@@ -75,8 +74,7 @@ async fn compare(
     place: &VaultPlace,
     which: &PointArguments,
 ) -> anyhow::Result<(Noted<Selected>, Vec<Candidate>)> {
-    let unasked = place.configured.is_none().then(|| place.unasked_config()).flatten();
-    let (others, state_directory) = elsewhere(place, unasked.as_ref())?;
+    let (others, state_directory) = elsewhere(place)?;
     // The newest snapshot is wanted without the log after it.
     let state_directory = state_directory.filter(|_| !which.is_latest());
     let places = Places::new(&place.place, &others, replicas::TIMEOUT);
@@ -161,11 +159,8 @@ fn newer(collected: &Collected, is_default: bool) -> (Vec<Caveat>, Vec<Candidate
 }
 
 /// The other stores and the state directory of a configuration that names this store.
-fn elsewhere<'a>(
-    place: &'a VaultPlace,
-    unasked: Option<&'a Config>,
-) -> anyhow::Result<(Vec<vaults::VaultPlace>, Option<&'a Path>)> {
-    let configured = place.configured.as_ref().or(unasked.map(|config| &config.vault));
+fn elsewhere(place: &VaultPlace) -> anyhow::Result<(Vec<vaults::VaultPlace>, Option<&Path>)> {
+    let configured = place.configured.as_ref().or(place.unasked.as_ref().map(|it| &it.vault));
     let Some(config) = configured.filter(|one| one.store_number(&place.place.address).is_some())
     else {
         return Ok((Vec::new(), None));
@@ -175,7 +170,7 @@ fn elsewhere<'a>(
     let mut stores = own.replicas(config)?;
     stores.insert(0, own);
     stores.retain(|store| store.address != place.place.address);
-    Ok((stores, place.config.as_ref().or(unasked).map(|config| config.state_directory.as_path())))
+    Ok((stores, place.agent_config().map(|config| config.state_directory.as_path())))
 }
 
 #[cfg(test)]

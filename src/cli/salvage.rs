@@ -10,7 +10,7 @@ use super::progress::Progress;
 use super::runtime;
 use anyhow::{Context, ensure};
 use clap::Args;
-use holdfast_policies::choice::Candidate;
+use holdfast_policies::choice::{Candidate, served_after};
 use holdfast_policies::outcome::{Answer, Failure, Kind, Outcome};
 use holdfast_restore::export::{Destination, Exported};
 use holdfast_restore::plan::shell_line;
@@ -62,8 +62,8 @@ pub(crate) fn run(arguments: &SalvageArguments, outcome: &Outcome) -> anyhow::Re
     let (report, is_empty) = (&salvaged.report, salvaged.report.verdict() == Verdict::Nothing);
     outcome.extend_shown(salvage::caveats(report));
     let known = report.later_backup.unwrap_or(report.revision);
-    let newer = newer.iter().flatten().filter(|store| !is_empty && store.served() > Some(known));
-    if let Some(Candidate { bound, text, .. }) = newer.max_by_key(|store| store.served()) {
+    let newer = newer.filter(|_| !is_empty).unwrap_or_default();
+    if let Some(Candidate { bound, text, .. }) = served_after(&newer, known) {
         let text = format!("the cluster has reached revision {}: {text}", bound.revision);
         outcome.add(Kind::LaterWrites, text);
     }

@@ -24,8 +24,9 @@ use holdfast_agent::daemon::preflight::{Finding, on_this_machine, over_the_netwo
 use holdfast_agent::daemon::socket::{Answer, Request, ask};
 use holdfast_agent::vaults::VaultPlace;
 use holdfast_kube::encryption::keys_in;
-use holdfast_policies::outcome::{Failure, Kind, Outcome, Permit};
+use holdfast_policies::outcome::{self, Failure, Kind, Outcome, Permit};
 use holdfast_restore::control_plane::files::{Disk, Files, Planned, absolute, private_file};
+use holdfast_restore::control_plane::layout::Layout;
 use holdfast_restore::drill::{DrillRequest, drill};
 use holdfast_restore::point;
 use holdfast_restore::recover::installation::Agent;
@@ -266,6 +267,13 @@ async fn note_omissions(config: &Config, outcome: &Outcome) {
     }
 }
 
+/// With an external etcd, the API server's key comes with a further node.
+fn awaits_api_server(config: &Config) -> Option<outcome::Answer> {
+    let layout = Layout::find(&config.node_disk(), &machine::host());
+    let is_only_etcd = layout.etcd.is_some() && layout.api_server().is_none();
+    (config.control_plane.is_some() && is_only_etcd).then_some(outcome::Answer::EtcdNode)
+}
+
 async fn prove(config: &Config, vault: &mut Vault, outcome: &Outcome) -> anyhow::Result<()> {
     vault.refresh().await?;
     let selected = point::select(vault.chain(), None).await?;
@@ -276,7 +284,7 @@ async fn prove(config: &Config, vault: &mut Vault, outcome: &Outcome) -> anyhow:
     let kubernetes = super::drill::configured(Some(config));
     let report =
         drill(vault, &DrillRequest { selected, record: true, kubernetes, ..request }).await?;
-    let report = outcome.take(report);
+    let report = outcome.take(report.answered_by(&Vec::from_iter(awaits_api_server(config))));
     outln!("{report}");
     ensure!(report.passed(), Failure::Damaged.because("the snapshot does not restore"));
     Ok(())

@@ -42,6 +42,8 @@ pub enum Answer {
     Join,
     /// `--accept-missing-keys`.
     MissingKeys,
+    /// The command is about one node, which runs etcd and no API server.
+    EtcdNode,
     /// The command is about what the store holds, and not about a state of the cluster.
     Inventory,
 }
@@ -126,6 +128,8 @@ kinds! {
     RolledBack => LOSS.unless(&[Revision, Snapshot, Answer::EarlierTime]),
     /// A commit, a ledger or a page of the catalogue is lost.
     ChainDamaged => note("the choice of a state says whether that depends on what is lost"),
+    /// This machine's configuration is invalid, so its replicas and its agent's record are unknown.
+    EvidenceUnread => DOUBT.stops_nothing().unless(&[Revision, Snapshot, Inventory]),
     /// A bucket with versions hides objects of the vault.
     HiddenObjects => DOUBT.unless(&[Revision, Snapshot, Answer::EarlierTime, Inventory]),
     /// The bucket does not list its hidden objects.
@@ -298,7 +302,7 @@ kinds! {
     /// The newest data is older than the schedule allows.
     Overdue => LOSS.stops_nothing(),
     /// No key in the vault opens the Secrets, and none is known to be kept elsewhere.
-    SecretsLocked => DOUBT.stops_nothing(),
+    SecretsLocked => DOUBT.stops_nothing().unless(&[Answer::EtcdNode]),
     /// A drill was given a kube-apiserver, and has not started it.
     ApiServerSkipped => DOUBT.stops_nothing(),
     /// A drill's sandbox is still there, with the unencrypted database.

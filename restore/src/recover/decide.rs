@@ -385,6 +385,16 @@ pub(super) fn decide_with(
     Ok(decision)
 }
 
+/// What a cluster lacks that has come up with members which told nothing before.
+pub(super) fn lacking_after_start(
+    origin: Origin,
+    (situation, details): (&Situation, &Details),
+    cluster: &Data,
+) -> Vec<Caveat> {
+    let it = Judge { origin, seen: situation, details, lost: &[] };
+    Vec::from_iter(it.behind(cluster).into_iter().chain(it.later_writes([cluster].into_iter())))
+}
+
 struct Judge<'a> {
     origin: Origin,
     seen: &'a Situation,
@@ -463,12 +473,22 @@ impl<'a> Judge<'a> {
             .then(|| format!("it has revision {}, and the {origin} has {stored}", cluster.revision))
     }
 
+    /// The same as a loss, for a cluster that is kept.
+    fn behind(&self, cluster: &Data) -> Option<Caveat> {
+        let text = format!(
+            "the cluster serves, but {}. To go there, give --revision {}",
+            self.shortfall(cluster)?,
+            self.seen.revision
+        );
+        Some(Caveat::new(Kind::BehindVault, text))
+    }
+
     /// The doubt if a store knows of writes that the vault cannot restore, and that none of these
     /// members has.
     fn later_writes<'b>(&self, members: impl Iterator<Item = &'b Data>) -> Option<Caveat> {
         let own = members.filter(|data| data.cluster_id == self.seen.cluster_id);
         let revision = own.map(|data| data.revision).max()?;
-        let store = self.details.served_after(revision.max(self.seen.revision))?;
+        let store = choice::served_after(&self.details.stores, revision.max(self.seen.revision))?;
         let text = format!(
             "the members have revision {revision}, but the cluster has reached {}: {}",
             store.bound.revision, store.text
@@ -499,19 +519,12 @@ impl<'a> Judge<'a> {
         if entry.is_none_or(|it| it.is_learner) || living.is_none() && !is_free {
             return self.join(cluster, entry, stands_alone);
         }
-        let (shortfall, later) =
-            (self.shortfall(cluster), self.later_writes([cluster].into_iter()));
+        let (shortfall, later) = (self.behind(cluster), self.later_writes([cluster].into_iter()));
         let no_loss = self.no_loss(later.as_ref());
         let loss = if shortfall.is_none() { format!("; {no_loss}") } else { String::new() };
         let reason = format!("the cluster has a quorum, and this node has its data{loss}");
         let mut decision = Decision::new(Way::Keep, reason);
-        decision.caveats.extend(shortfall.map(|it| {
-            let text = format!(
-                "the cluster serves, but {it}. To go there, give --revision {}",
-                self.seen.revision
-            );
-            Caveat::new(Kind::BehindVault, text)
-        }));
+        decision.caveats.extend(shortfall);
         decision.caveats.extend(differing.iter().map(|it| has_other_data(&it.name)).chain(later));
         Ok(decision)
     }
@@ -624,14 +637,13 @@ impl<'a> Judge<'a> {
             return Ok(self.finish());
         }
         if self.can_have_quorum() {
-            let is_mute = |it: &Other| matches!(it.seen, Seen::Mute(_));
-            let has_mute = self.others(is_mute).next().is_some();
+            let has_mute = self.seen.has_mute();
             let all = self.seen.others.iter().map(|it| &it.seen).chain([&self.seen.local]);
             let later = self.later_writes(all.filter_map(Seen::related)).filter(|_| !has_mute);
             let reason = match has_mute {
                 true => {
-                    "with this node a majority runs; members that tell nothing are taken \
-                    to have the same history"
+                    "with this node a majority runs; members that tell nothing are compared \
+                     after the start"
                 }
                 false => &format!(
                     "with this node, a majority of the members has its data; {}",

@@ -184,6 +184,7 @@ impl Run<'_> {
                 self.steps.done("etcd serves");
                 if may_wait {
                     self.compare_data(&members).await?;
+                    self.steps.outcome.take(self.recovery.survey.lacking_after_start().await);
                 }
                 let survey = &self.recovery.survey;
                 self.steps.leave(survey.alarm(survey.local_url(), None).await);

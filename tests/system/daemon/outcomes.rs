@@ -1,7 +1,7 @@
 //! Exit code 0 means that a command has given the state that was asked for.
 
 use super::logged::*;
-use super::recorded::{configured, messages};
+use super::recorded::{configured, files, messages};
 use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{Etcd, Options, run};
@@ -41,16 +41,15 @@ async fn assert_ends(site: &Site, options: &str, code: i32, kinds: &[&str]) {
 }
 
 /// `--time` for a moment after all that has happened, and before all that follows.
-async fn moment() -> String {
+async fn time_flag() -> String {
     let time = jiff::Timestamp::from_second(jiff::Timestamp::now().as_second() + 2).unwrap();
     eventually(async || (jiff::Timestamp::now() > time).then_some(()).ok_or("early".to_owned()))
         .await;
     format!("--time {time}")
 }
 
-fn files(folder: &Path) -> Vec<PathBuf> {
-    let paths = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-    paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
+fn stored(site: &Site) -> Vec<PathBuf> {
+    files(&site.path("vault"), "").into_keys().collect()
 }
 
 #[tokio::test]
@@ -60,9 +59,9 @@ async fn a_hole_in_the_log_stops_a_restore_until_it_is_accepted_or_the_state_is_
     let (mut agent, mut listings) = (active(&site).await, Vec::new());
     for value in ["old", "lost", "new"] {
         agent.stored(write(&etcd.client(), [put("key", value, 0)]).await).await;
-        listings.push(files(&site.path("vault")));
+        listings.push(stored(&site));
     }
-    let later = moment().await;
+    let later = time_flag().await;
     drop(agent);
     assert_ends(&site, "", 0, &[]).await;
     let is_log = |path: &&PathBuf| path.components().any(|part| part.as_os_str() == "log");
@@ -87,7 +86,7 @@ async fn a_time_is_in_doubt_between_other_users_and_in_a_gap_but_not_after_the_l
     let (first, client) = (site.snapshots().await[0]["number"].clone(), etcd.client());
     let mut agent = active(&site).await;
     agent.stored(write(&client, [put("key", "logged", 0)]).await).await;
-    let logged = moment().await;
+    let logged = time_flag().await;
     agent.stored(write(&client, [put("key", "last", 0)]).await).await;
     assert_ends(&site, &logged, 0, &[]).await;
     etcd.ctl(&["user", "add", "later", "--no-password"]);
@@ -99,7 +98,7 @@ async fn a_time_is_in_doubt_between_other_users_and_in_a_gap_but_not_after_the_l
     site.succeed(&site.on_vault(&["get", "key", "--revision", "3"])).await;
 
     write(&client, [put("key", "unseen", 0)]).await;
-    let in_gap = moment().await;
+    let in_gap = time_flag().await;
     assert_ends(&site, &in_gap, 0, &[]).await;
     contents::compact(&client, write(&client, [put("key", "typo", 0)]).await).await.unwrap();
     site.back_up().await;
@@ -110,12 +109,12 @@ async fn a_time_is_in_doubt_between_other_users_and_in_a_gap_but_not_after_the_l
 async fn this_machine_knows_a_vault_that_was_rolled_back_and_the_sheet_of_another() {
     let (etcd, site, other) = (Etcd::start(any_etcd()).await, Site::on_disk(), Site::on_disk());
     prepare(&site, &etcd).await;
-    let early = moment().await;
+    let early = time_flag().await;
     site.back_up().await;
-    let (between, before) = (moment().await, files(&site.path("vault")));
+    let (between, before) = (time_flag().await, stored(&site));
     write(&etcd.client(), [put("key", "new", 0)]).await;
     site.back_up().await;
-    let after = moment().await;
+    let after = time_flag().await;
     assert_ends(&site, &between, 0, &[]).await;
 
     let created = other.init().await;
@@ -126,7 +125,7 @@ async fn this_machine_knows_a_vault_that_was_rolled_back_and_the_sheet_of_anothe
     let with_sheet = format!("--keys {}", site.path("sheet.yaml").display());
     assert_ends(&site, &with_sheet, 1, &["other_fingerprint"]).await;
 
-    let added = files(&site.path("vault")).into_iter().filter(|path| !before.contains(path));
+    let added = stored(&site).into_iter().filter(|path| !before.contains(path));
     added
         .chain(before.iter().filter(|it| it.to_string_lossy().contains("/status")).cloned())
         .for_each(|path| std::fs::remove_file(path).unwrap());
@@ -134,7 +133,7 @@ async fn this_machine_knows_a_vault_that_was_rolled_back_and_the_sheet_of_anothe
     assert_ends(&site, "--revision 2", 0, &[]).await;
 
     let [early, after] = [early, after].map(|flag| flag.replace("--time ", ""));
-    let stored = files(&site.path("vault"));
+    let unchanged = stored(&site);
     for (line, code) in [
         (&*format!("diff {early} {early}"), 0),
         (&format!("diff {early} {after}"), 2),
@@ -151,7 +150,7 @@ async fn this_machine_knows_a_vault_that_was_rolled_back_and_the_sheet_of_anothe
     let commits = |all: Vec<PathBuf>| {
         all.iter().filter(|it| it.to_string_lossy().contains("/commit/")).count()
     };
-    assert_eq!(commits(files(&site.path("vault"))), commits(stored));
+    assert_eq!(commits(stored(&site)), commits(unchanged));
 }
 
 #[tokio::test]
@@ -179,8 +178,7 @@ async fn a_check_or_a_pin_of_a_snapshot_that_is_not_there_fails() {
     let number = site.snapshots().await[0]["number"].clone();
     let unknown = configured(&site, "vault check --snapshot 99").await;
     assert!(unknown.code == 1 && unknown.err.contains("no snapshot 99"), "{}", unknown.err);
-    let segments =
-        files(&site.path("vault")).into_iter().filter(|it| it.to_string_lossy().contains("/seg/"));
+    let segments = stored(&site).into_iter().filter(|it| it.to_string_lossy().contains("/seg/"));
     segments.for_each(|path| std::fs::remove_file(path).unwrap());
     assert_eq!(configured(&site, &format!("vault check --snapshot {number}")).await.code, 1);
     let pin = configured(&site, &format!("vault pin {number} --reason upgrade")).await;
@@ -207,13 +205,13 @@ async fn a_salvage_of_an_old_disk_falls_short_if_this_machine_knows_of_later_wri
     let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     etcd.stop().await;
-    let (old, before) = (site.path("old"), files(&site.path("vault")));
+    let (old, before) = (site.path("old"), stored(&site));
     let member = etcd.database().ancestors().nth(3).unwrap().to_owned();
     run(std::process::Command::new("cp").arg("-a").args([&member, &old]));
     etcd.boot().await;
     write(&etcd.client(), [put("key", "new", 0)]).await;
     site.back_up().await;
-    let added = files(&site.path("vault")).into_iter().filter(|path| !before.contains(path));
+    let added = stored(&site).into_iter().filter(|path| !before.contains(path));
     added.for_each(|path| std::fs::remove_file(path).unwrap());
     let salvage = configured(&site, &format!("salvage {}", old.display())).await;
     assert!(

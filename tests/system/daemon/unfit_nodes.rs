@@ -4,15 +4,19 @@ use super::logged::{active, prepare, put, reconfigure, write};
 use super::node_files::save;
 use super::recorded::{Damage, between_ms, files, moment};
 use super::running::configure;
+use crate::changes::copy_folder;
 use holdfast_peers::{any_etcd, holdfast};
-use holdfast_tests::etcd::{Etcd, Options};
+use holdfast_tests::etcd::{Cluster, Etcd, Options};
 use holdfast_tests::pki::Pki;
 use holdfast_tests::site::{Login, Site};
+use holdfast_tests::workload::until;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Gives the command an /etc, a /var/lib and a /run of its own, and a systemctl that does nothing.
+/// Gives the command an /etc, a /var/lib and a /run of its own, and a systemctl that only leaves a
+/// trace.
 const MACHINE: &str = r#"
     mkdir -p machine/etc machine/lib; cp /etc/passwd /etc/group machine/etc
     touch holdfast; mount --bind "$0" holdfast
@@ -22,7 +26,7 @@ const MACHINE: &str = r#"
 
 /// The exit code of a command in these namespaces, and the kinds of its caveats that are no notes.
 fn on_machine(site: &Site, namespaces: &str, line: &str) -> (i32, String) {
-    site.script("systemctl", "#!/bin/sh\n[ \"$1\" != is-active ]\n");
+    site.script("systemctl", "#!/bin/sh\ntouch \"$1.called\"; [ \"$1\" != is-active ]\n");
     let words = [namespaces, "--mount-proc", "--kill-child", "bash", "-ec", MACHINE];
     let mut command = site.command_of(Path::new("unshare"), &words);
     command.arg(holdfast()).args(line.split_whitespace()).current_dir(site.path(""));
@@ -102,4 +106,66 @@ async fn setup_is_not_finished_if_the_running_agent_refuses_to_reload() {
     assert_eq!(on_machine(&site, "-rmpf", "setup"), (0, String::new()));
     reconfigure(&site, "stateDirectory: state", "stateDirectory: needs-a-restart");
     assert_eq!(on_machine(&site, "-rmpf", "setup"), (3, "agent_not_reloaded".into()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs user namespaces"]
+async fn a_silent_member_on_an_old_disk_shows_after_the_start() {
+    let (Cluster { mut members }, site) =
+        (Cluster::start(Options::new(any_etcd()), 2).await, Site::on_disk());
+    let [own, other] = &mut members[..] else { unreachable!() };
+    site.configure_agent(own, Login::default());
+    configure(&site, "controlPlane: {root: node, node: m1}\n", "");
+    site.init().await;
+    let unit = format!(
+        "[Service]\nExecStart={} server --name m1 --data-dir {} --initial-advertise-peer-urls {} \
+         --listen-client-urls {}\n",
+        site.path("holdfast").display(),
+        own.data_dir().display(),
+        own.peer_url(),
+        own.endpoint()
+    );
+    save(&site, "etc/systemd/system/etcd.service", unit);
+    write(&own.client(), [put("key", "old", 0)]).await;
+    tokio::join!(own.stop(), other.stop());
+    copy_folder(own.data_dir(), &site.path("m1"));
+    copy_folder(other.data_dir(), &site.path("m2"));
+    tokio::join!(own.boot(), other.boot());
+    write(&own.client(), [put("later", "lost", 0)]).await;
+    site.back_up().await;
+    tokio::join!(own.stop(), other.stop());
+    for (member, disk) in [(&own, "m1"), (&other, "m2")] {
+        std::fs::remove_dir_all(member.data_dir()).unwrap();
+        copy_folder(&site.path(disk), member.data_dir());
+    }
+    tokio::join!(own.boot(), other.boot());
+    let silent = Pid::from_raw(other.process().try_into().unwrap()).unwrap();
+    kill_process(silent, Signal::STOP).unwrap();
+    own.kill().await;
+
+    let site = Arc::new(site);
+    let line = "recover --yes --name m1 --from vault --keys keys.yaml";
+    let recovery = tokio::task::spawn_blocking({
+        let site = Arc::clone(&site);
+        move || on_machine(&site, "-rmpf", line)
+    });
+    until("the start", || site.path("start.called").exists() || recovery.is_finished()).await;
+    kill_process(silent, Signal::CONT).unwrap();
+    own.boot().await;
+    assert_eq!(recovery.await.unwrap(), (3, "behind_vault".into()));
+}
+
+#[tokio::test]
+#[ignore = "needs user namespaces"]
+async fn an_invalid_configuration_of_the_machine_puts_the_newest_state_in_doubt() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let run =
+        |line: &str| on_machine(&site, "-rmnpf", &format!("{line} --from vault --keys keys.yaml"));
+    assert_eq!(run("vault export --to first"), (0, String::new()));
+    std::fs::create_dir_all(site.path("machine/etc/holdfast")).unwrap();
+    std::fs::write(site.path("machine/etc/holdfast/agent.yaml"), "vault: [").unwrap();
+    assert_eq!(run("vault export --to second"), (3, "evidence_unread".into()));
+    assert_eq!(run("vault export --to third --revision 2"), (0, String::new()));
+    assert_eq!(run("vault check"), (0, String::new()));
 }

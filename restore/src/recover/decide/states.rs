@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use holdfast_policies::choice::{Candidate, Holder, Position, Quality, Timeline};
 
-use super::{Data, History, Other, Situation};
+use super::{Data, History, Other, Seen, Situation};
 
 /// The name of this node's candidate. etcd's flags cannot give it to a member.
 pub(in crate::recover) const THIS_NODE: &str = "this node,";
@@ -31,6 +31,11 @@ impl Situation {
         }
     }
 
+    /// Whether another member runs, but tells nothing.
+    pub(in crate::recover) fn has_mute(&self) -> bool {
+        self.others.iter().any(|other| matches!(other.seen, Seen::Mute(_)))
+    }
+
     /// `None`: it has left the vault's history, so only a person can weigh it.
     fn timeline(&self, data: &Data) -> Option<Timeline> {
         if data.cluster_id == self.cluster_id {
@@ -52,11 +57,6 @@ impl Situation {
 }
 
 impl Details {
-    /// The store that knows of the latest write, if that is after this revision.
-    pub(super) fn served_after(&self, revision: i64) -> Option<&Candidate> {
-        self.stores.iter().filter(|it| it.served() > Some(revision)).max_by_key(|it| it.served())
-    }
-
     pub(super) fn has_fallback_chain(&self) -> bool {
         self.stores.iter().any(|store| store.holder == Holder::FallbackChain)
     }

@@ -2,14 +2,14 @@
 //! question.
 
 use holdfast_policies::choice::{self, Candidate, Holder, Timeline};
-use holdfast_policies::outcome::{Caveat, Kind};
+use holdfast_policies::outcome::{Caveat, Kind, Noted};
 
 use super::local::{Look, users_in};
 use super::stopped::StoppedMember;
 use super::survey::Survey;
 use crate::read::fetch::small_buckets;
 use crate::recover::decide::{self, Decision, Refusal, Seen, THIS_NODE, Way};
-use crate::recover::machine::probe::raft_position;
+use crate::recover::machine::probe::{Prober, raft_position};
 
 impl Survey {
     /// Adds what other stores hold beyond the vault.
@@ -25,6 +25,23 @@ impl Survey {
     #[doc(hidden)]
     pub fn decide(&self, lost: &[String]) -> Result<Decision, Refusal> {
         decide::decide_with(self.node.prepared.origin, (&self.situation, &self.details), lost)
+    }
+
+    /// Members that have told nothing may have had old disks. That shows once there is a quorum.
+    pub(crate) async fn lacking_after_start(&self) -> Noted<()> {
+        if !self.situation.has_mute() {
+            return Noted::new(());
+        }
+        let prober = Prober { login: &self.login, contents: &self.contents };
+        let (origin, seen) = (self.node.prepared.origin, prober.member(&self.local_url()).await);
+        let caveats = match seen.data() {
+            Some(it) => decide::lacking_after_start(origin, (&self.situation, &self.details), it),
+            None => {
+                let text = format!("the cluster was not compared with the {origin}: etcd {seen}");
+                vec![Caveat::new(Kind::MemberNotCompared, text)]
+            }
+        };
+        Noted::new(()).with(caveats).answered_by(&self.request.answers())
     }
 
     /// Takes over what was found of this node's member, and asks the running members that have no
