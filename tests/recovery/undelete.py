@@ -13,7 +13,8 @@ import pages
 from machines import FOLDER, HELM, SETUP, eventually, expect, expect_in, on, rig
 
 TESTS = pathlib.Path(__file__).parent.parent
-PAGES = [TESTS.parent / "docs" / name for name in ("runbooks/deleted.md", "reference/undelete.md")]
+# With the machine for blocks that name none.
+PAGES = {"runbooks/deleted.md": None, "reference/undelete.md": "cp1"}
 # claim_in_use.py follows these.
 CLAIM_SECTIONS = ("A PVC is still in use", "The pod belongs to a StatefulSet")
 TYPES = ("deploy,rs,sts,controllerrevisions,jobs,cj,hpa,pdb,svc,ing,netpol,cm,secrets,sa,quota,pvc,pv,roles,rolebindings,"
@@ -53,7 +54,8 @@ class Runbook:
     """The pages' blocks, and which of them have not been run."""
 
     def __init__(self, has_section: Callable[[str], bool]) -> None:
-        self.blocks = [it for page in PAGES for it in pages.read(page.name, page.read_text()) if has_section(it.section)]
+        self.blocks = [it for page, usual in PAGES.items()
+                       for it in pages.read(page, (TESTS.parent / "docs" / page).read_text(), usual) if has_section(it.section)]
         self.unused = set(self.blocks)
 
     def script(self, section: str, number: int = 0) -> str:
@@ -251,7 +253,7 @@ def namespace_past_obstacles(runbook: Runbook, before: dict) -> None:
     run("kubectl wait --for delete namespace/shop --timeout 180s")
 
     missing_rights()
-    said = run(f"{runbook.script('Rights are missing')} --wait 1s", (1,))
+    said = run(f"{runbook.script('A namespace')} --kubeconfig /etc/kubernetes/admin.conf --wait 1s", (1,))
     expect_in(said, "failed calling webhook", "policy.example.com", "deployment shop/web: it is held back")
     expect_same([], items("deploy,sts,pods -n shop"))
 

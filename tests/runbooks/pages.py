@@ -25,8 +25,10 @@ class Block:
         return bool(KUBERNETES.search(self.script)) or self.kind == "kubeadm" and "holdfast recover" in self.script
 
 
-def read(page, text):
-    """All blocks of a page, in order, once for each of their machines. Those below the title have the section ""."""
+def read(page, text, usual=None):
+    """All blocks of a page, in order, once for each of their machines. Those below the title have the section "".
+
+    `usual` is the machine for a page that names none."""
     blocks, section, step, paragraph, fence, lines = [], "", 0, "", None, []
     for number, line in enumerate(text.splitlines(), 1):
         if fence is not None:
@@ -34,7 +36,7 @@ def read(page, text):
                 lines.append(line)
                 continue
             if fence == "sh":
-                machines = re.search(r"On cp\d(, then on cp\d)*(, as root)?:$", paragraph)
+                machines = re.search(r"On cp\d(, then on cp\d)*(, as root)?:$", paragraph) or usual and [usual]
                 if not machines:
                     raise SystemExit(f"{page}:{number}: no `On cp1:` before the block says where it runs")
                 kind = next((kind for kind in KINDS if re.match(rf"{kind}[.,:]", paragraph)), "")
