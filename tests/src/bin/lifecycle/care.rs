@@ -48,9 +48,12 @@ impl Life {
         let (client, id, peer_urls) = (first.client(), first.id().await, vec![first.peer_url()]);
         let updated = client.cluster().member_update(MemberUpdateRequest { id, peer_urls }).await;
         updated.expect("a member takes its own URL");
+        // A new member replays the whole raft log, without the defragmentations in between.
+        first.flags().push("--quota-backend-bytes=1073741824".to_owned());
         let sound = first.add_member("sound", first.version(), &[]).await;
         // The bundled server would notice the skipped entries, and not start.
         let mut diverged = first.add_member("diverged", "3.6", &[&sound]).await;
+        first.flags().pop();
         diverged.stop().await;
         self.production.write(&mut self.model, 1).await;
         diverged.skip_entries(self.production.etcd.status().await.raft_index);
