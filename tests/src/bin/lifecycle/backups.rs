@@ -125,7 +125,8 @@ impl Life {
     }
 
     async fn reach(&mut self, goal: Goal) -> Checked {
-        let (began, since) = (Instant::now(), self.production.state());
+        let (began, first) = (Instant::now(), self.production.state());
+        let mut since = first;
         let mut next_remedy = if goal == Goal::Well { began } else { began + PATIENCE };
         let mut seen = BTreeSet::new();
         loop {
@@ -143,6 +144,11 @@ impl Life {
             }
             let lack = match self.lack(goal, &status, since).await? {
                 None if goal == Goal::Well && !alarms.is_empty() => "an alarm outlasts its remedy",
+                // The writes below must be stored too, before they are promised.
+                None if since != self.production.state() => {
+                    since = self.production.state();
+                    continue;
+                }
                 None => return Ok(()),
                 Some(lack) => lack,
             };
@@ -163,7 +169,8 @@ impl Life {
                 next_remedy = Instant::now() + PATIENCE.min(began.elapsed()) + began.elapsed() / 4;
             }
             // Two clusters can be told apart only while they live.
-            if self.rehearsal.is_some() && goal > Goal::Stored && began.elapsed() > PATIENCE {
+            let needs_life = self.rehearsal.is_some() && goal > Goal::Stored && since == first;
+            if needs_life && began.elapsed() > PATIENCE {
                 self.production.write(&mut self.model, 1).await;
             }
             tokio::time::sleep(PAUSE + began.elapsed() / 16).await;
