@@ -1,7 +1,7 @@
 //! `defrag`: one member after the other, since upstream's members block while they defragment.
 //!
 //! With `--cluster`, a member's turn comes only while all other voters answer, and it ends when the
-//! member answers again. Alarms don't count: a full database is the usual reason to defragment.
+//! member answers again. A leader hands over first. Alarms don't count: a full database is the usual reason to defragment.
 //! The first failure ends such a run: the members' disks are usually alike, so a copy that has
 //! filled one would fill them all.
 
@@ -35,14 +35,14 @@ pub(super) async fn defrag(call: &Call) -> Result<(), Failure> {
     outcome
 }
 
-/// The last steps before a member's turn in an exclusive run.
+/// The last steps before a member's defragmentation.
 async fn prepare(
     call: &Call,
-    lock: &Lock,
+    lock: Option<&Lock>,
     member: &client::Member,
     voters: &[Member],
 ) -> Result<(), String> {
-    if !lock.is_held() {
+    if lock.is_some_and(|lock| !lock.is_held()) {
         return Err("the lock is lost".to_owned());
     }
     let ids = Vec::from_iter(voters.iter().map(|voter| voter.id));
@@ -84,7 +84,7 @@ async fn defrag_each(call: &Call, lock: Option<&Lock>) -> Result<(), Failure> {
             Err(why) => Err(why),
         };
         let member = &client.members()[0];
-        if let Some(lock) = lock.filter(|_| outcome.is_ok()) {
+        if outcome.is_ok() {
             outcome = prepare(call, lock, member, &voters).await;
         }
         let start = Instant::now();

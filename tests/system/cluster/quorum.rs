@@ -87,6 +87,16 @@ async fn defragmenting_the_cluster_is_refused_while_another_voter_is_down() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_hands_over_before_its_defragmentation() {
+    let cluster = Cluster::start(options(), 2).await;
+    put(&cluster.members[0], "all have published their URLs", 0).await;
+    let line = format!("ctl --endpoints {} defrag --cluster", cluster.members[0].endpoint());
+    let mut run = Running::start(&line);
+    assert!(run.0.wait().await.unwrap().success(), "{}", run.prints("").await);
+    assert!(run.prints("").await.contains("Moved the leadership"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn runs_of_the_weekly_defragmentation_take_turns_and_skip_what_frees_little() {
     let cluster = Cluster::start(options(), 3).await;
     let client = cluster.members[0].client();
