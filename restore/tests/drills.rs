@@ -91,6 +91,20 @@ async fn checked(reader: SnapshotReader, folder: &Path) -> SnapshotCheck {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs upstream's etcd"]
+async fn a_check_has_no_file_that_a_signal_could_leave_behind() {
+    let (mut fixture, folder) = (Fixture::new().await, tempfile::tempdir().unwrap());
+    let reader = fixture.vault.reader(fixture.number).await.unwrap();
+    let mut check = std::pin::pin!(checked(reader, folder.path()));
+    let watched = std::future::poll_fn(|context| {
+        let state = check.as_mut().poll(context);
+        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+        state
+    });
+    assert!(watched.await.findings.is_sound());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn sound_snapshot_passes_a_drill_on_every_etcd_version() {
     let mut fixture = Fixture::new().await;
     let reader = fixture.vault.reader(fixture.number).await.unwrap();

@@ -14,7 +14,9 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
-use holdfast_bolt::{BuildOptions, Builder, Disk, DiskError, FileDisk, sync_directory};
+use holdfast_bolt::{
+    BuildOptions, Builder, Disk, DiskError, FileDisk, FilePages, StoreDisk, sync_directory,
+};
 use holdfast_core::buckets::{KEY, META, SmallBuckets};
 use holdfast_core::meta::{CompactionMarks, SCHEDULED_COMPACT_REV};
 use holdfast_core::record::Record;
@@ -189,6 +191,13 @@ impl Export {
         written.map_err(stream_error)?;
         let (path, counts, sha256) = (self.to.clone(), self.counts, hex(&digest));
         Ok(Exported { path, size_bytes: size + digest.len() as u64, sha256, counts })
+    }
+
+    /// Finishes the database of [`Export::begin_stream`], to be read in place.
+    pub(crate) fn finish_as_pages(mut self) -> Result<FilePages, ExportError> {
+        let mut disk = self.complete()?;
+        let size = disk.size_bytes()?;
+        Ok(disk.pages(size, 0)?)
     }
 
     fn complete(&mut self) -> Result<FileDisk, ExportError> {

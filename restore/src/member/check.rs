@@ -1,13 +1,14 @@
-//! Builds a snapshot's database in a private folder, and checks it for level L3.
+//! Builds a snapshot's database in a file without a name, and checks it for level L3.
 
 use std::path::{Path, PathBuf};
 
+use holdfast_bolt::Db;
 use holdfast_core::hashkv::HashScope;
 use holdfast_core::schema::Findings;
 use holdfast_vault::proto::HashKv;
 use holdfast_vault::snapshot::{ReadOptions, SnapshotReader, VerifiedSnapshot};
 
-use crate::database::export::Export;
+use crate::database::export::{Export, ExportError};
 pub use crate::database::inspect::{
     OpenError, check_database, faults_line, hashkv_of, open_database,
 };
@@ -44,7 +45,8 @@ pub struct SnapshotCheck {
     pub verified: VerifiedSnapshot,
 }
 
-/// Builds a snapshot's database as a private file below `folder`, checks it and removes it.
+/// Builds a snapshot's database in `folder` and checks it. The file has no name, so no end of
+/// this process leaves it behind.
 ///
 /// # Errors
 /// The snapshot cannot be read, or the file cannot be written. Faults in the database are not
@@ -54,18 +56,18 @@ pub async fn check_snapshot(
     folder: &Path,
     options: ReadOptions,
 ) -> Result<SnapshotCheck, CheckError> {
-    let in_folder = |source| CheckError::Folder { folder: folder.to_owned(), source };
-    let sandbox = tempfile::Builder::new().prefix("holdfast-check-").tempdir_in(folder);
-    let sandbox = sandbox.map_err(in_folder)?;
-    let file = sandbox.path().join("snapshot.db");
     let state = StateReader::new(reader, None).await?;
-    let begun = Export::begin(&file, state.small_buckets().await?, None);
-    let mut export = begun.map_err(FetchError::from)?;
+    let begun = Export::begin_stream(folder, state.small_buckets().await?, None);
+    let mut export = begun.map_err(|error| match error {
+        ExportError::Path { path, source } => CheckError::Folder { folder: path, source },
+        error => FetchError::from(error).into(),
+    })?;
+    let path = folder.to_owned();
     let records = state.records(options);
-    let check = blocking(move || {
+    blocking(move || {
         let verified = records.copy_to(&mut export)?.verified;
-        export.finish().map_err(FetchError::from)?;
-        let db = open_database(&file)?;
+        let pages = export.finish_as_pages().map_err(FetchError::from)?;
+        let db = Db::open(pages).map_err(|source| OpenError::Read { path, source })?;
         let hash_equal = match source_hash(&verified.facts) {
             Some(HashKv { revision, compact_revision, hash }) => {
                 Some(hashkv_of(&db, HashScope { revision, compact_revision })? == hash)
@@ -74,7 +76,5 @@ pub async fn check_snapshot(
         };
         Ok::<_, CheckError>(SnapshotCheck { findings: check_database(&db), hash_equal, verified })
     })
-    .await?;
-    sandbox.close().map_err(in_folder)?;
-    Ok(check)
+    .await
 }
