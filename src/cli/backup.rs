@@ -170,6 +170,7 @@ impl BackupArguments {
         let name = creation::cluster_name(self.name.as_deref(), config)?;
         let keys = config.vault.encryption_config.as_deref();
         if let Some(file) = keys.filter(|file| !file.exists()) {
+            creation::check_outside(file, &creation::stores(config)?)?;
             creation::write_new(file, &creation::new_keys()?)?;
             outln!("Wrote a new key to {}", file.display());
         }

@@ -8,8 +8,10 @@ use holdfast_agent::Config;
 use holdfast_agent::report::state::AgentState;
 use holdfast_agent::vaults::VaultPlace;
 use holdfast_policies::outcome::{Failure, Kind, Outcome};
+use holdfast_restore::control_plane::files::Disk;
 use holdfast_vault::format::ROOT_NAME;
 use holdfast_vault::ownership::create_private_folders;
+use holdfast_vault::store::Address;
 use holdfast_vault::{Vault, VaultOptions};
 use std::fs::File;
 use std::io::{ErrorKind, Write};
@@ -87,6 +89,28 @@ pub(super) async fn create(
     }
     consent::permit(outcome, Consent::Implied)?;
     Ok(Vault::init(store, options).await?)
+}
+
+/// Refuses a file with a key inside one of these stores, also through a link.
+pub(super) fn check_outside(file: &Path, stores: &[Address]) -> anyhow::Result<()> {
+    let real = |path: &Path| Disk::own().locate(&std::path::absolute(path)?.to_string_lossy());
+    for store in stores {
+        if let Address::Local(folder) = store
+            && real(file)?.starts_with(real(folder)?)
+        {
+            bail!(Failure::Refused.because(format!(
+                "{} is inside the vault {store}, so whoever reads that or a copy would have its \
+                 key; choose another place",
+                file.display()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The vault of a configuration, and its replicas.
+pub(super) fn stores(config: &Config) -> anyhow::Result<Vec<Address>> {
+    Ok([vec![config.vault.address()?], config.vault.replica_addresses()?].concat())
 }
 
 /// A key file with a new key.

@@ -126,6 +126,12 @@ impl SetupArguments {
         Ok(Config::parse(found.text, Path::new(DEFAULT_CONFIG))?)
     }
 
+    /// Where the recovery sheet is written. A further node needs none.
+    fn sheet(&self, is_new: bool) -> Option<String> {
+        let default = (is_new || self.keys.is_none()).then(|| "holdfast-recovery.yaml".into());
+        self.sheet.clone().or(default).map(|path| absolute(&path))
+    }
+
     /// Checks the configuration, makes what is missing of key and vault, and opens that. Returns
     /// whether it is new.
     async fn open(
@@ -136,7 +142,11 @@ impl SetupArguments {
     ) -> anyhow::Result<(Vault, bool)> {
         let own =
             config.vault.encryption_config.clone().context("setup needs an encrypted vault")?;
-        let is_new = creation::lacks_vault(config).await?;
+        let (is_new, stores) = (creation::lacks_vault(config).await?, creation::stores(config)?);
+        creation::check_outside(&own, &stores).context("vault.encryptionConfig")?;
+        if let Some(sheet) = self.sheet(is_new) {
+            creation::check_outside(sheet.as_ref(), &stores).context("--sheet")?;
+        }
         match &self.keys {
             Some(path) => {
                 let keys = Disk::own()
@@ -316,8 +326,7 @@ pub(crate) fn run(arguments: &SetupArguments, outcome: &Outcome) -> anyhow::Resu
     if has_new_proxy {
         apply_proxy(&agent, outcome);
     }
-    let default = (is_new || arguments.keys.is_none()).then(|| "holdfast-recovery.yaml".into());
-    let sheet = arguments.sheet.clone().or(default).map(|path| absolute(&path));
+    let sheet = arguments.sheet(is_new);
     let advice =
         sheet.as_ref().map(|path| sheet::write(path, &config, &vault, outcome)).transpose()?;
 

@@ -2,11 +2,10 @@
 
 use super::access::given;
 use super::etcdctl::EtcdctlArguments;
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use clap::Args;
 use holdfast_agent::config::draft::{Draft, Section};
 use holdfast_api::client::Credentials;
-use holdfast_vault::store::Address;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -37,14 +36,7 @@ impl TargetArguments {
         let keys = self.keys.clone().or_else(|| path_in("HOLDFAST_KEYS")).context(
             "give the key file with --keys FILE; for a new vault, `holdfast backup --init` makes it",
         )?;
-        if let Address::Local(folder) = &address {
-            ensure!(
-                !std::path::absolute(&keys)?.starts_with(folder),
-                "{} is inside the vault, so every copy of the vault would have its key; choose \
-                 another place for --keys",
-                keys.display()
-            );
-        }
+        super::creation::check_outside(&keys, std::slice::from_ref(&address)).context("--keys")?;
         let mut vault = Section::default();
         vault.set("url", Some(address.to_string()));
         vault.set("clusterId", self.cluster.as_deref());

@@ -90,7 +90,8 @@ async fn recover_objects_to_an_open_etcd_and_to_invalid_or_damaged_files() {
 
 #[tokio::test]
 #[ignore = "needs user namespaces"]
-async fn setup_is_not_finished_if_the_running_agent_refuses_to_reload() {
+async fn setup_keeps_the_sheet_out_of_the_vault_and_is_not_finished_if_the_agent_refuses_to_reload()
+{
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     let _agent = active(&site).await;
@@ -103,6 +104,9 @@ async fn setup_is_not_finished_if_the_running_agent_refuses_to_reload() {
     );
     std::fs::create_dir_all(site.path("machine/etc/holdfast")).unwrap();
     std::fs::write(site.path("machine/etc/holdfast/agent.yaml"), config).unwrap();
+    std::os::unix::fs::symlink("vault", site.path("share")).unwrap();
+    assert_eq!(on_machine(&site, "-rmpf", "setup --sheet share/sheet.yaml").0, 1);
+    assert!(!site.path("vault/sheet.yaml").exists());
     assert_eq!(on_machine(&site, "-rmpf", "setup"), (0, String::new()));
     reconfigure(&site, "stateDirectory: state", "stateDirectory: needs-a-restart");
     assert_eq!(on_machine(&site, "-rmpf", "setup"), (3, "agent_not_reloaded".into()));
