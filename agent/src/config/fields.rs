@@ -219,7 +219,8 @@ const REVISION_LOG: &[Field] = &[
 const CONTROL_PLANE: &[Field] = &[
     texts("paths", "[/etc/haproxy/haproxy.cfg]")
         .about("Further files and directories, as absolute paths."),
-    texts("exclude", "[/etc/kubernetes/pki/ca.key]").about("Files and directories to leave out."),
+    texts("exclude", "[/etc/kubernetes/pki/ca.key]")
+        .about("Files and directories to leave out, also as patterns."),
     value("root", text, "/host").about("In a container, where the node's directories are mounted."),
     value("node", text, "cp1").about(
         "The node's name in the vault. The default is that of its etcd pod, or the host name.",

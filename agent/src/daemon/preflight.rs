@@ -4,7 +4,7 @@
 //! removed. Every finding that is not a pass says what to do. Without `--connect` nothing is asked
 //! over a network. The disk is checked with the rights of the process that runs the checks.
 
-use crate::config::{Config, HooksConfig, Sealing};
+use crate::config::{CareConfig, Config, HooksConfig, Sealing};
 use crate::etcd::survey;
 use crate::etcd::v2::{self, V2Keys};
 use crate::report::state::AgentState;
@@ -15,6 +15,7 @@ use holdfast_api::client::Member;
 use holdfast_kube::encryption::{Key, keys_in};
 use holdfast_policies::outcome::{Caveat, Kind};
 use holdfast_restore::control_plane::collect::{Wanted, collect};
+use holdfast_restore::control_plane::exclude;
 use holdfast_restore::control_plane::files::{FileSet, Files};
 use holdfast_restore::control_plane::layout::Layout;
 use holdfast_vault::keys::{EncryptionConfig, ProviderConfig, read_encryption_config};
@@ -111,7 +112,32 @@ pub fn on_this_machine(config: &Config) -> Vec<Finding> {
     findings.extend(config.hooks.as_ref().map(hooks));
     findings.extend(config.wanted_files().map(|wanted| node_files(&wanted)));
     findings.extend(shared_key_file(config));
+    findings.extend(missing_paths(config));
+    if let Ok(Some(server)) = config.server_binary() {
+        findings.push(program("run.serverBinary", &server, "install it, or remove the field"));
+    }
     findings
+}
+
+/// Checks the paths that no other check opens.
+fn missing_paths(config: &Config) -> Vec<Finding> {
+    let data_dir = CareConfig::of(config).ok().and_then(|care| care.data_dir);
+    let (run, source) = (&config.run, config.run.restore_from.as_ref());
+    let root = config.control_plane.as_ref().and_then(|it| it.root.as_ref());
+    let source_keys = source.and_then(|it| it.encryption_config.as_ref());
+    let paths = [
+        ("care.dataDir", data_dir.as_ref(), Verdict::Fail),
+        ("controlPlane.root", root, Verdict::Fail),
+        ("run.rootPasswordFile", run.root_password_file.as_ref(), Verdict::Fail),
+        // Only the first start of an installation needs these.
+        ("run.restoreFrom.file", source.and_then(|it| it.file.as_ref()), Verdict::Warn),
+        ("run.restoreFrom.encryptionConfig", source_keys, Verdict::Warn),
+    ];
+    let missing = paths.into_iter().filter_map(|(check, path, verdict)| {
+        let detail = format!("{}: {}", path?.display(), path?.metadata().err()?);
+        Some(Finding { verdict, ..Finding::fail(check, detail, "correct the path") })
+    });
+    missing.collect()
 }
 
 fn api_server_keys(file: &Path) -> Finding {
@@ -130,9 +156,8 @@ fn node_files(wanted: &Wanted) -> Finding {
     if let Err(reason) = holdfast_vault::format::check_files(&node) {
         return Finding::fail(check, reason, "set controlPlane.node");
     }
-    if let Some(pattern) = wanted.exclude.iter().find(|path| path.contains(['*', '?'])) {
-        let detail = format!("wildcards are not supported, so {pattern} excludes nothing");
-        return Finding::warn(check, detail, "name each file or directory in controlPlane.exclude");
+    if let Some(fault) = wanted.exclude.iter().find_map(|entry| exclude::fault(entry)) {
+        return Finding::fail(check, fault, "use only *, ?, [a-z], and ** as a whole name");
     }
     if Layout::find(&FileSet::of(&node), &wanted.host).is_empty() {
         let advice = "in a container, mount the node's /etc/kubernetes and /var/lib/kubelet";

@@ -9,6 +9,7 @@ pub mod changes;
 pub mod collect;
 pub mod coverage;
 pub mod encrypted;
+pub mod exclude;
 pub mod files;
 pub(crate) mod folders;
 pub mod identity;

@@ -255,3 +255,35 @@ async fn a_diff_is_in_doubt_if_the_log_cannot_be_listed() {
     let diff = site.run(&line).await;
     assert!(diff.code == 2 && diff.err.contains("may have later changes"), "{}", messages(&diff));
 }
+
+#[tokio::test]
+async fn a_missing_path_a_malformed_pattern_and_a_key_inside_the_vault_are_refused() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    let check = async |keys: &str, section: &str, line: &str| {
+        let text = format!(
+            "etcd: {{endpoints: ['{}']}}\nvault: {{url: '{}', encryptionConfig: {keys}}}\n\
+             stateDirectory: state\n{section}",
+            etcd.endpoint(),
+            site.url()
+        );
+        std::fs::write(site.path("agent.yaml"), text).unwrap();
+        let line = format!("{line} {}", site.path("agent.yaml").display());
+        let output = site.run(&Vec::from_iter(line.split(' '))).await;
+        (output.code, output.out + &output.err)
+    };
+    assert_eq!(check("keys.yaml", "care: {dataDir: .}", "config check").await.0, 0);
+    for (section, words) in [
+        ("care: {dataDir: mistyped}", "care.dataDir"),
+        ("controlPlane: {root: mistyped, node: a}", "controlPlane.root"),
+        ("run: {rootPasswordFile: mistyped}", "run.rootPasswordFile"),
+        ("run: {serverBinary: ./mistyped}", "run.serverBinary"),
+        ("controlPlane: {root: ., node: a, exclude: ['/pki/{a,b}.key']}", "no valid pattern"),
+    ] {
+        let (code, text) = check("keys.yaml", section, "config check").await;
+        assert!(code == 1 && text.contains(words), "{section}: {text}");
+    }
+    std::os::unix::fs::symlink("vault", site.path("share")).unwrap();
+    let (code, text) = check("share/keys.yaml", "", "backup --init --config").await;
+    assert!(code == 1 && text.contains("is inside the vault"), "{text}");
+    assert!(!site.path("vault/keys.yaml").exists());
+}

@@ -8,6 +8,7 @@ use serde::Serialize;
 use similar::TextDiff;
 
 use super::collect::exclusions;
+use super::exclude::is_excluded;
 use super::files::{FileSet, Files, is_below};
 use super::layout::{Layout, host_of};
 use super::needs::{Need, Needs};
@@ -44,8 +45,8 @@ fn settings(layout: &Layout) -> Vec<String> {
 /// What has changed between the version `old` and the files `now`.
 pub fn changes(old: &NodeFiles, now: &dyn Files, shows_secrets: bool) -> Vec<Change> {
     let (then, layout) = (FileSet::of(old), Layout::find(now, host_of(old)));
-    let mut unknown = exclusions(old);
-    unknown.extend(old.omitted.iter().map(|file| file.path.clone()));
+    let excluded = exclusions(old);
+    let mut unknown = Vec::from_iter(old.omitted.iter().map(|file| file.path.clone()));
     // Only an agent's container has it.
     unknown.extend(
         then.0
@@ -80,7 +81,11 @@ pub fn changes(old: &NodeFiles, now: &dyn Files, shows_secrets: bool) -> Vec<Cha
             .then(|| lines(&before, &after, shows_secrets));
         Some(Change { path: path.replace(char::is_control, "?"), kind, permissions, diff })
     };
-    paths.into_iter().filter(|path| !is_below(path, &unknown)).filter_map(change).collect()
+    paths
+        .into_iter()
+        .filter(|path| !is_below(path, &unknown) && !is_excluded(path, &excluded))
+        .filter_map(change)
+        .collect()
 }
 
 fn lines(before: &str, after: &str, shows_secrets: bool) -> String {

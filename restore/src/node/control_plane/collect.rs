@@ -11,7 +11,8 @@ use holdfast_vault::format::{MAX_FILES, MAX_FILES_BYTES, is_plain_path};
 use holdfast_vault::proto::{NodeFile, NodeFiles, NodeFolder, OmittedFile};
 use zeroize::Zeroizing;
 
-use super::files::{Disk, FileSet, Files, NOT_A_FILE, is_below, resolve};
+use super::exclude::{self, is_excluded};
+use super::files::{Disk, FileSet, Files, NOT_A_FILE, resolve};
 use super::folders;
 use super::layout::Layout;
 use super::needs::{DEEPEST, Need, Needs};
@@ -171,13 +172,21 @@ impl Collector<'_> {
 
     fn file(&mut self, path: &str, need: Need) {
         // A link may give the file another name.
-        let locate = |path: &str| self.wanted.disk.locate(path).ok();
-        let mut real =
-            self.wanted.exclude.iter().filter_map(|folder| locate(folder).zip(locate(path)));
-        if is_below(path, &self.wanted.exclude)
-            || real.any(|(folder, file)| file.starts_with(folder))
-        {
+        let Wanted { disk, exclude, .. } = self.wanted;
+        let real = |path: &String| {
+            Some(format!("/{}", disk.locate(path).ok()?.strip_prefix(&disk.root).ok()?.display()))
+        };
+        let with_real = |paths: &[String]| {
+            Vec::from_iter(paths.iter().cloned().chain(paths.iter().filter_map(real)))
+        };
+        let (names, entries) = (with_real(&[path.to_owned()]), with_real(exclude));
+        if names.iter().any(|name| is_excluded(name, &entries)) {
             return self.excluded.extend((need >= Need::Signing).then(|| path.to_owned()));
+        }
+        if let Some(fault) = names.iter().find_map(|name| exclude::doubt(name, &entries))
+            && disk.has(path)
+        {
+            return self.omit(path, &fault);
         }
         let is_for_reference = need == Need::Reference || is_packaged(path) && need != Need::Listed;
         let may_be_absent = need < Need::Listed || need == Need::Signing;

@@ -7,7 +7,8 @@ use holdfast_vault::proto::NodeFiles;
 
 use super::certificate::Certificate;
 use super::coverage::keys_of;
-use super::files::{FileSet, Files, is_below};
+use super::exclude::is_excluded;
+use super::files::{FileSet, Files};
 use super::layout::{AUTHORITIES, Etcd, KUBERNETES, Layout};
 use holdfast_kube::encryption::Key;
 
@@ -69,7 +70,7 @@ pub fn lost_files(old: &NodeFiles, new: &NodeFiles, exclude: &[String]) -> Vec<S
         KUBERNETES.iter().any(|name| command.runs(name) && is.pod(name).is_none())
     });
     needed.extend(pods.map(|(path, _)| path.clone()));
-    needed.retain(|path| !is_below(path, exclude) && !new.excluded.contains(path));
+    needed.retain(|path| !is_excluded(path, exclude) && !new.excluded.contains(path));
     needed.sort();
     needed.dedup();
     needed

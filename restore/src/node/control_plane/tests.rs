@@ -31,12 +31,16 @@ impl Machine {
     }
 
     pub(crate) fn collect(&self) -> NodeFiles {
+        self.collect_without("/excluded")
+    }
+
+    fn collect_without(&self, excluded: &str) -> NodeFiles {
         let wanted = Wanted {
             disk: self.disk(),
             host: "CP1".to_owned(),
             node: None,
             paths: Vec::new(),
-            exclude: vec!["/excluded".to_owned()],
+            exclude: vec![excluded.to_owned()],
             agent_files: vec!["/agent/agent.yaml".to_owned()],
             key_file: Vec::new().into(),
             credentials: ["store-secret", "[default]\naws_secret_access_key = of/the+profile"]
@@ -166,6 +170,28 @@ fn an_excluded_file_is_not_stored_through_a_link() {
     std::os::unix::fs::symlink("/excluded", machine.path("/etc/tls")).unwrap();
     let node = machine.collect();
     assert_eq!((paths(&node), node.excluded.concat()), (vec![unit.0], "/etc/tls/key".to_owned()));
+}
+
+#[test]
+fn a_pattern_excludes_a_file_under_each_of_its_names_and_a_malformed_one_stores_no_candidate() {
+    let unit = "ExecStart=etcd --key-file=/etc/tls/a.key --cert-file=/etc/tls/a.crt";
+    let unit = ("/etc/systemd/system/etcd.service", unit);
+    let machine = Machine::with(&[unit, ("/real/tls/a.key", ""), ("/real/tls/a.crt", "")]);
+    for link in ["/etc/tls", "/other"] {
+        std::os::unix::fs::symlink("/real/tls", machine.path(link)).unwrap();
+    }
+    let stored = |entry| {
+        let node = machine.collect_without(entry);
+        (paths(&node)[1..].join(" ").replace("/etc/tls/a.", ""), node.omitted.len())
+    };
+    for entry in ["/etc/tls/*.key", "/real/*/?.key", "/other/a.[k]ey", "/**/*.key"] {
+        assert_eq!(stored(entry), ("crt".into(), 0), "{entry}");
+    }
+    assert_eq!(stored("/etc/t*"), (String::new(), 0));
+    assert_eq!(stored("/etc/*.key"), ("crt key".into(), 0));
+    for entry in ["/etc/tls/{a,b}.key", "/real/tls/[a.key", "/etc/tls/**.key"] {
+        assert_eq!(stored(entry), (String::new(), 2), "{entry}");
+    }
 }
 
 #[test]

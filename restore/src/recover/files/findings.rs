@@ -11,7 +11,8 @@ use serde::de::IgnoredAny;
 use super::prepare::Prepared;
 use crate::node::control_plane::certificate::in_file;
 use crate::node::control_plane::collect::exclusions;
-use crate::node::control_plane::files::{FileSet, Files, is_below};
+use crate::node::control_plane::exclude;
+use crate::node::control_plane::files::{FileSet, Files};
 use crate::node::control_plane::layout::{Etcd, Layout, is_of_old_agent, omitted_files};
 use crate::node::control_plane::needs::{Need, Needs};
 use crate::node::control_plane::unit::{OWN_UNITS, Unit};
@@ -215,7 +216,7 @@ fn absence(node: &Prepared, layout: &Layout, path: &str, need: Need) -> Absence 
         .is_some_and(|pod| pod.flag("cluster-signing-key-file").is_none());
     match &node.stored {
         Some(stored) if stored.omitted.iter().any(|file| file.path == path) => Absence::Omitted,
-        Some(stored) if is_below(path, &exclusions(stored)) => Absence::Excluded,
+        Some(stored) if exclude::is_excluded(path, &exclusions(stored)) => Absence::Excluded,
         _ if need == Need::Signing && has_external_ca => Absence::ExternalCa,
         _ => Absence::Unexplained,
     }

@@ -12,7 +12,8 @@ use super::prepare::{Prepared, is_pattern};
 use crate::node::control_plane::certificate::in_file;
 use crate::node::control_plane::collect::exclusions;
 use crate::node::control_plane::coverage::{Coverage, Expiry, StoredNodes, find_keys};
-use crate::node::control_plane::files::{Disk, FileSet, Files, is_below};
+use crate::node::control_plane::exclude;
+use crate::node::control_plane::files::{Disk, FileSet, Files};
 use crate::node::control_plane::layout::{Etcd, Layout, MANIFESTS, host_of};
 use crate::node::control_plane::needs::{Need, Needs};
 use crate::recover::machine::probe::host_and_port;
@@ -147,7 +148,7 @@ impl Coverage {
 
     fn add_kubernetes(&mut self, all: &[Stored<'_>], facts: &Facts, key_ids: &[String]) {
         let is_excluded =
-            |path: &str| all.iter().any(|(node, _)| is_below(path, &exclusions(node)));
+            |path: &str| all.iter().any(|(node, _)| exclude::is_excluded(path, &exclusions(node)));
         let manifest = format!("{MANIFESTS}/kube-apiserver.yaml");
         let is_unknown = !all.is_empty() && all.iter().all(|(_, layout)| layout.is_empty());
         let why = if is_unknown {
