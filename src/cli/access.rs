@@ -205,6 +205,22 @@ impl KeyArguments {
         files
     }
 
+    fn no_address(&self) -> String {
+        let give =
+            "(--from s3://bucket/prefix or file:///path; for `vault init` as its first argument)";
+        match self.keys {
+            Some(_) => format!(
+                "no vault was named: give its address {give}. The key file does not supply it: a \
+                 recovery sheet has the lines `# Vault ADDRESS` and `# Fingerprint TEXT`, each \
+                 with one word after the name. {DEFAULT_CONFIG} does not exist"
+            ),
+            None => format!(
+                "no vault was named and {DEFAULT_CONFIG} does not exist: give the vault's address \
+                 {give}, --keys with its recovery sheet, or --config with the agent's configuration"
+            ),
+        }
+    }
+
     /// Finds the vault and reads its keys. `url` takes precedence over the configuration's address.
     pub(crate) fn resolve(
         &self,
@@ -237,16 +253,7 @@ impl KeyArguments {
             }
             (Some(given), None) => given,
             (None, Some(configured)) => configured?,
-            (None, None) if self.keys.is_some() => bail!(Failure::Configuration.because(format!(
-                "no vault was named: give its address (--from s3://bucket/prefix or file:///path; \
-                 for `vault init` as its first argument). The key file does not supply it: a \
-                 recovery sheet has the lines `# Vault ADDRESS` and `# Fingerprint TEXT`, each \
-                 with one word after the name. {DEFAULT_CONFIG} does not exist"
-            ))),
-            (None, None) => bail!(Failure::Configuration.because(format!(
-"no vault was named and {DEFAULT_CONFIG} does not exist: give the vault's address (--from \
-                 s3://bucket/prefix or file:///path; for `vault init` as its first argument), \
-                 --keys with its recovery sheet, or --config with the agent's configuration"))),
+            (None, None) => bail!(Failure::Configuration.because(self.no_address())),
         };
         let files = self.key_files(vault.as_ref(), outcome);
         let usual = vault.as_ref().map(|vault| vault.credentials.clone()).unwrap_or_default();
