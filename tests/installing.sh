@@ -119,7 +119,8 @@ chart() {
   say "checking the charts"
   "$helm" lint --strict etc/helm/holdfast --set config.vault.url=s3://backups/prod,image.repository=holdfast
   HELM=$helm HOLDFAST_BIN=$binary python3 tests/installing/chart.py
-  "$helm" lint --strict etc/helm/holdfast-etcd --set config.vault.url=s3://backups/shop,image.repository=holdfast
+  "$helm" lint --strict etc/helm/holdfast-etcd --set config.vault.url=s3://backups/shop,image.repository=holdfast \
+    --set tls.secrets.server=s,tls.secrets.peer=p,tls.secrets.root=r
   HELM=$helm HOLDFAST_BIN=$binary python3 -B tests/installing/etcd_chart.py
 }
 

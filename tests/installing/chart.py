@@ -263,7 +263,7 @@ class Chart(unittest.TestCase):
 
     def test_the_image_of_the_etcd_chart_is_a_name(self):
         chart = CHART.with_name("holdfast-etcd")
-        values = "config.vault.url=s3://backups/prod,image.repository="
+        values = "tls.enabled=false,config.vault.url=s3://backups/prod,image.repository="
         self.assertIn('"example.com:5000/a_b:', template(chart, "--set", values + "example.com:5000/a_b"))
         with self.assertRaisesRegex(Refused, "repository"):
             template(chart, "--set", values + 'a" b')

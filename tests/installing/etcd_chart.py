@@ -24,9 +24,9 @@ GIVEN = {"server": "my-server", "peer": "my-peer", "root": "my-root"}
 class Release:
     """What the chart makes of these values. Making keys is slow, so by default they are given."""
 
-    def __init__(self, **values: object) -> None:
+    def __init__(self, chart: Path = CHART, **values: object) -> None:
         flags = ["-n", "shop", "-f", "-", "--set", "config.vault.url=s3://backups/shop"]
-        text = template(CHART, *flags, values=json.dumps({"tls": {"secrets": GIVEN}, **values}))
+        text = template(chart, *flags, values=json.dumps({"tls": {"secrets": GIVEN}, **values}))
         self.objects = {
             one["kind"] + one["metadata"]["name"].removeprefix(NAME): one
             for one in parse(text)
@@ -56,9 +56,11 @@ class EtcdChart(unittest.TestCase):
     @classmethod
     def setUpClass(cls) -> None:
         """Lays out the files of a pod."""
-        cls.default = Release(tls={"extraNames": ["etcd.example.com"]})
         cls.work = Path(tempfile.mkdtemp())
         cls.addClassCleanup(shutil.rmtree, cls.work)
+        # With its checks, the chart makes certificates only on a cluster.
+        chart = shutil.copytree(CHART, cls.work / "chart", ignore=shutil.ignore_patterns("checks.yaml"))
+        cls.default = Release(chart, tls={"extraNames": ["etcd.example.com"]})
         for role in *GIVEN, "client", "json-client":
             (cls.work / role).mkdir()
             for name, data in cls.default.objects[f"Secret-{role}"]["data"].items():
@@ -261,6 +263,7 @@ class EtcdChart(unittest.TestCase):
             "remove config.listen": {"config": {"listen": ":1"}},
             "remove flags.data-dir": {"flags": {"data-dir": "/tmp"}},
             "set tls.secrets.peer": {"tls": {"secrets": {"server": "mine"}}},
+            "would have new CAs": {"tls": {}},
             "set server.image or": {
                 "server": {"image": "etcd"},
                 "config": {"run": {"serverBinary": "/etcd"}},

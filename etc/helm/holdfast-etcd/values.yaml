@@ -57,7 +57,7 @@ tls:
   # all. To renew a certificate, delete its Secret and upgrade.
   extraNames: []                  # further DNS names in the servers' certificate
   # Your own Secrets with tls.crt, tls.key and ca.crt, as cert-manager writes them. You need them
-  # with `helm template` and Argo CD, which cannot see the old CAs and would make new ones.
+  # with `helm template` and Argo CD, where the chart cannot see its CAs and makes none.
   # MEMBERS stands for *.NAME-members.NAMESPACE.svc.cluster.local.
   secrets:
     server: ""                    # for MEMBERS, localhost and the Service; its CA signs the clients

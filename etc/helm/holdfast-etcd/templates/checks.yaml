@@ -37,6 +37,9 @@
 {{- fail (printf "set tls.secrets.%s too: the chart makes all certificates or none" .) }}
 {{- end }}
 {{- end }}
+{{- else if and .Values.tls.enabled (not (include "holdfast-etcd.seesCluster" .)) }}
+{{- fail (print "name your certificates in tls.secrets: without a cluster to ask, each rendering "
+  "would have new CAs, which lock out the members. For a trial, use --dry-run=server") }}
 {{- end }}
 
 {{- /* `lookup` finds nothing without a cluster, so `helm template` skips the rest. */}}
