@@ -107,7 +107,8 @@ impl ConfigError {
 
     /// Whether this user may not read it.
     pub fn is_forbidden(&self) -> bool {
-        matches!(self, ConfigError::Read { error, .. } if error.kind() == io::ErrorKind::PermissionDenied)
+        let ConfigError::Read { error, .. } = self else { return false };
+        error.kind() == io::ErrorKind::PermissionDenied
     }
 }
 

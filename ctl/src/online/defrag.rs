@@ -1,7 +1,9 @@
 //! `defrag`: one member after the other, since upstream's members block while they defragment.
 //!
 //! With `--cluster`, a member's turn comes only while all other voters answer, and it ends when the
-//! member answers again. A leader hands over first. Alarms don't count: a full database is the usual reason to defragment.
+//! member answers again. A leader hands over first. Alarms don't count: a full database is the
+//! usual reason to defragment.
+//!
 //! The first failure ends such a run: the members' disks are usually alike, so a copy that has
 //! filled one would fill them all.
 

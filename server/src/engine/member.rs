@@ -16,7 +16,7 @@ const HEALTH_KEY: &[u8] = b"health";
 
 impl Handle {
     /// Version of the stored schema. 3.5 doesn't store one, but it stores a term and the members.
-    /// Only what is committed counts: whoever reads this may kill the member, and start an older one.
+    /// Only what is committed counts: a reader may kill the member, and start an older server.
     pub(super) fn storage_version(&self) -> Option<String> {
         let view = self.inner.store.backend().committed();
         let get = |key: &[u8]| view.get(META, key).ok().flatten();

@@ -1,4 +1,4 @@
-//! The entries of `controlPlane.exclude`: files, folders, and patterns with `*`, `**`, `?` or `[…]`.
+//! The entries of `controlPlane.exclude`: files, folders and patterns.
 
 use std::path::Path;
 
