@@ -28,6 +28,7 @@ pub(crate) mod secret_file;
 mod sections;
 mod size;
 mod timings;
+mod units;
 mod values;
 
 use added::Added;
@@ -46,6 +47,7 @@ pub use sections::{
 };
 pub use size::Size;
 pub use timings::Timings;
+pub use units::Ambiguous;
 pub use values::{Crontab, RecoveryRecipient};
 
 use holdfast_policies::document::{Document, LONGEST_BYTES, read_document};
@@ -135,8 +137,8 @@ pub struct Config {
     /// When to run.
     #[serde(default, deserialize_with = "values::or_default")]
     pub schedule: ScheduleConfig,
-    /// Keeps every revision between snapshots; left out: only snapshots.
-    #[serde(default, deserialize_with = "revision_log::present")]
+    /// Keeps every revision between snapshots; `None`: only snapshots.
+    #[serde(default = "values::switched_on", deserialize_with = "values::unless_off")]
     pub revision_log: Option<RevisionLogConfig>,
     /// Stores this node's certificate authorities, manifests and keys; left out: only etcd's data.
     #[serde(default, deserialize_with = "control_plane::present")]
@@ -147,8 +149,8 @@ pub struct Config {
     /// How to delete.
     #[serde(default, deserialize_with = "values::or_default")]
     pub prune: PruneConfig,
-    /// Drills, which prove snapshots by restoring them; left out: none.
-    #[serde(default)]
+    /// Drills, which prove snapshots by restoring them; `None`: none.
+    #[serde(default = "values::switched_on", deserialize_with = "values::unless_off")]
     pub drill: Option<DrillConfig>,
     /// Notifications of failures and recoveries; left out: none.
     #[serde(default)]
@@ -184,6 +186,9 @@ pub struct Config {
     /// Whether the file leaves the log's window to the vault.
     #[serde(skip)]
     pub inherits_window: bool,
+    /// The settings that are not in force, because they have two readings.
+    #[serde(skip)]
+    pub ambiguous: Vec<Ambiguous>,
 }
 
 impl Config {
@@ -242,16 +247,20 @@ impl Config {
         })?;
         let (mut config, added) = Added::read(document.deserializer())
             .map_err(|error| wrong_field(&document, path, &error))?;
+        let lacks = |section, name| document.root.field(section).field(name).scalar().is_none();
+        config.inherits_window = lacks("revisionLog", "window");
+        config.set_ambiguous_aside(&document.root);
+        // A section's name alone, as with its fields commented out, switches nothing off.
+        config.revision_log.take_if(|_| document.spells_null("revisionLog"));
+        config.drill.take_if(|_| document.spells_null("drill"));
         config.check().map_err(|(field, reason)| {
             let path = path.to_owned();
             ConfigError::Contradiction { path, field, reason }
         })?;
-        let lacks = |section, name| document.root.field(section).field(name).scalar().is_none();
         if config.retention.is_none() {
             let (zone, grace) = (lacks("schedule", "timeZone"), lacks("prune", "grace"));
             config.inherited = Inherited { retention: true, zone, grace };
         }
-        config.inherits_window = lacks("revisionLog", "window");
         path.clone_into(&mut config.path);
         config.resolve(path.parent().unwrap_or_else(|| Path::new("")));
         Ok((config, added))

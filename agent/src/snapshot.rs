@@ -26,6 +26,7 @@ pub mod import;
 mod majority;
 mod old_keys;
 mod plan;
+mod predecessor;
 mod recognition;
 mod shortfall;
 mod store;
@@ -228,7 +229,7 @@ impl<'a> Round<'a> {
         if let (Some(reason), Some(_)) = (&left_log, &self.state.refused) {
             let status = self.choose().await?.choice.status;
             if admission::mark(vault, &status).is_cluster_of(self.state.refused.as_ref()) {
-                self.succeed(vault, &status, reason).await?;
+                self.succeed(vault, (&status, None), reason).await?;
             }
         }
         let plan = self.plan(left_log.is_some(), incident.is_some());

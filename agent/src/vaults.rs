@@ -369,15 +369,8 @@ pub(crate) async fn open_knowing(
     known: Option<Chain>,
 ) -> Result<Vault, OpenError> {
     let place = VaultPlace::configured(&config.vault, connect)?;
-    let policy = config.agent_policy();
-    if policy.retention.replaces_recent() {
-        tracing::warn!(
-            "By the configured `retention`, a backup replaces an earlier one of the same period, \
-             even if data was lost between them. Add `last: 24` to keep the newest ones."
-        );
-    }
     let options = VaultOptions {
-        agent_policy: config.has_file().then_some(policy),
+        agent_policy: config.has_file().then(|| config.agent_policy()),
         inherited: config.inherited,
         known,
         ..with_witness(place.options(), witness)?

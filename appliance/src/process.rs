@@ -73,11 +73,6 @@ pub(crate) fn termination() -> io::Result<impl Future<Output = ()>> {
 async fn supervise(settings: &Settings) -> anyhow::Result<u8> {
     let (mut termination, mut ended) = (Box::pin(termination()?), signal(SignalKind::child())?);
     let _lock = volume::lock(settings)?;
-    if settings.agent.revision_log.is_none() {
-        tracing::warn!(
-            "Without `revisionLog`, a restore loses all writes since the last snapshot."
-        );
-    }
     let temporary = std::path::absolute(settings.agent.state_directory.join("member-tmp"))?;
     loop {
         // What a killed process has left there can be as large as the database.

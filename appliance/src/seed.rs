@@ -17,13 +17,14 @@ use holdfast_agent::vaults::verify::damaged_objects;
 use holdfast_core::datadir;
 use holdfast_core::membership::Founding;
 use holdfast_policies::outcome::Outcome;
-use holdfast_restore::plan::{BumpChoice, BumpDecision, Host};
+use holdfast_restore::plan::{BumpChoice, BumpDecision, Host, Served};
 use holdfast_restore::rebuild::RebuildSpec;
 use holdfast_restore::recover::stopped::{StoppedMember, build_empty};
 use holdfast_restore::restore::build_member;
+use holdfast_restore::start::is_https;
 use holdfast_restore::swap::{DurableOps, Workspace};
 use holdfast_restore::{point, text};
-use holdfast_vault::proto::{Claim, HighWater};
+use holdfast_vault::proto::Claim;
 use holdfast_vault::snapshot::{ReadOptions, SnapshotOptions};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -135,10 +136,9 @@ pub(crate) async fn check_no_rival(
 
 /// Each way returns where the data is from.
 impl Build<'_> {
-    /// The revision is raised whatever the data, so that every resumed watch fails.
-    fn spec(&self, revision: i64, mark: HighWater) -> anyhow::Result<RebuildSpec> {
+    fn spec(&self, revision: i64, served: Served) -> anyhow::Result<RebuildSpec> {
         let highest = revision.max(self.seeding.highest_revision).max(self.seeding.vault.1);
-        let bump = BumpDecision::decide(BumpChoice::Auto, highest, (&mark, now_ms()), true)?;
+        let bump = BumpDecision::decide(BumpChoice::Auto, highest, &served, now_ms())?;
         Ok(RebuildSpec {
             bump_to: bump.to,
             ..RebuildSpec::new(self.founding.clone(), self.settings.target_version())
@@ -162,7 +162,9 @@ impl Build<'_> {
             "its files no longer give revision {expected}"
         );
         let mark = backups.vault.head().high_water.unwrap_or_default();
-        member.build(self.spec(revision, mark)?, self.dir).await?;
+        let served =
+            Served { recorded: mark.revision, recorded_ms: mark.time_ms, ..Served::default() };
+        member.build(self.spec(revision, served)?, self.dir).await?;
         let what = if is_exact { "its own data" } else { "a partial salvage of its own data" };
         Ok(format!("{what}, revision {revision}"))
     }
@@ -178,8 +180,7 @@ impl Build<'_> {
             );
         }
         let (revision, time_ms) = backups.point(&selected);
-        let spec =
-            self.spec(revision, point::high_water(backups.vault.chain(), &selected).await)?;
+        let spec = self.spec(revision, point::served(backups.vault.chain(), &selected).await)?;
         build_member(&state, self.dir, spec, ReadOptions::default()).await?.compare_hash().await?;
         let time = selected.trim_to.is_none().then(|| format!(", as of {}", text::time(time_ms)));
         Ok(format!(
@@ -205,6 +206,13 @@ impl Build<'_> {
                 place.open(place.options()).await?
             }
         };
+        let members = vault.newest_facts().await?.members;
+        let had_tls = members.iter().any(|old| is_https(&old.client_urls));
+        ensure!(
+            !had_tls || !self.settings.is_open_by_default,
+            "its source served clients with TLS, and this member would serve the network without. \
+             Give it certificates, or ask for plain HTTP with --advertise-client-urls"
+        );
         self.restore(&mut Backups::of(vault).await).await
     }
 }

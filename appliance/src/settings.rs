@@ -9,7 +9,7 @@ use holdfast_agent::vaults::ConnectKms;
 use holdfast_core::bootstrap::MemberDirs;
 use holdfast_core::versions::{EtcdVersion, NEWEST_TAKEN_OVER};
 use holdfast_restore::grow::NewMember;
-use holdfast_restore::start::{default_client_urls, listen_urls};
+use holdfast_restore::start::{ClientTls, default_client_urls, is_https, is_loopback, listen_urls};
 use holdfast_server::config::variables::{Variables, as_variables, with_absolute_paths};
 use holdfast_server::config::{Config, MemberUrl, flag_of_variable, parse_cluster};
 
@@ -28,6 +28,8 @@ pub struct Settings {
     pub(crate) flags: Vec<String>,
     pub(crate) configured: Roster,
     pub(crate) installation: String,
+    /// Whether it serves the network without TLS, at a URL that nobody has typed.
+    pub(crate) is_open_by_default: bool,
 }
 
 impl Settings {
@@ -41,7 +43,12 @@ impl Settings {
         flags: &[String],
         variables: &Variables,
     ) -> anyhow::Result<Settings> {
-        let (flags, configured) = complete(variables.completed(flags), &machine::host())?;
+        let flags = variables.completed(flags);
+        let typed = ["ETCD_ADVERTISE_CLIENT_URLS", "ETCD_LISTEN_CLIENT_URLS"];
+        let has_url = typed.iter().any(|name| as_variables(&flags).get(name).is_some());
+        let agent_has_tls = !agent.etcd.endpoints.iter().any(|url| url.starts_with("http://"))
+            && (agent.etcd.ca_file.is_some() || agent.etcd.insecure_skip_tls_verify);
+        let (flags, configured) = complete(flags, &machine::host(), agent_has_tls)?;
         let program = agent.server_binary()?.map(|path| Program::new(&path));
         let program = program.transpose().context("run.serverBinary")?;
         let server = if program.is_some() {
@@ -57,7 +64,19 @@ impl Settings {
         Config { is_new_cluster: true, ..*server.clone() }.check_initial_cluster()?;
         let first = || configured.values().next().cloned();
         let installation = agent.run.installation.clone().or_else(first).unwrap_or_default();
-        Ok(Settings { agent, connect_kms, program, server, flags, configured, installation })
+        let urls = texts(&server.advertise_client_urls);
+        let is_open_by_default =
+            !has_url && !is_https(&urls) && !urls.iter().all(|url| is_loopback(url));
+        Ok(Settings {
+            agent,
+            connect_kms,
+            program,
+            server,
+            flags,
+            configured,
+            installation,
+            is_open_by_default,
+        })
     }
 
     /// The version for which a new member's files are written.
@@ -113,8 +132,32 @@ fn texts(urls: &[MemberUrl]) -> Vec<String> {
     urls.iter().map(ToString::to_string).collect()
 }
 
+/// The client URL of a member for which none is typed. With certificates it has TLS, unless the
+/// member's own agent could not connect then: backups must go on, so it stays on loopback.
+fn client_urls(peer_urls: &[String], given: &Variables, agent_has_tls: bool) -> Vec<String> {
+    let plain = default_client_urls(peer_urls, ClientTls::Unused);
+    if is_https(&plain) || !given.has_client_tls() {
+        return plain;
+    }
+    if agent_has_tls || given.get("ETCD_LISTEN_CLIENT_URLS").is_some() {
+        return default_client_urls(peer_urls, ClientTls::Given);
+    }
+    if plain.iter().all(|url| is_loopback(url)) {
+        return plain;
+    }
+    tracing::error!(
+        "The member has certificates, but `etcd` in the agent's configuration has no TLS, so it \
+         serves only on loopback. Set TLS up there, or give --advertise-client-urls."
+    );
+    vec!["http://127.0.0.1:2379".to_owned()]
+}
+
 /// Of a repeated flag the server takes the last, so the defaults come first.
-fn complete(flags: Vec<String>, host: &str) -> anyhow::Result<(Vec<String>, Roster)> {
+fn complete(
+    flags: Vec<String>,
+    host: &str,
+    agent_has_tls: bool,
+) -> anyhow::Result<(Vec<String>, Roster)> {
     let given = as_variables(&flags);
     ensure!(
         given.get("ETCD_CONFIG_FILE").is_none(),
@@ -143,7 +186,7 @@ fn complete(flags: Vec<String>, host: &str) -> anyhow::Result<(Vec<String>, Rost
     let peer_urls = texts(urls);
     let client_urls = match given.get("ETCD_ADVERTISE_CLIENT_URLS") {
         Some(urls) => urls.split(',').map(str::to_owned).collect(),
-        None => default_client_urls(&peer_urls),
+        None => client_urls(&peer_urls, &given, agent_has_tls),
     };
     let mut all = vec![
         format!("--name={name}"),
@@ -166,8 +209,24 @@ mod tests {
     fn server(more: &str, host: &str) -> anyhow::Result<Box<Config>> {
         let flags =
             format!("--data-dir /d --initial-cluster a=http://a.x:2380,b=http://b.x:2380 {more}");
-        let (flags, _) = complete(flags.split_whitespace().map(str::to_owned).collect(), host)?;
+        let (flags, _) =
+            complete(flags.split_whitespace().map(str::to_owned).collect(), host, true)?;
         Ok(Variables::default().config(&flags)?)
+    }
+
+    #[test]
+    fn a_member_with_certificates_serves_no_plain_http_beyond_loopback_unless_that_is_typed() {
+        for (flags, agent_has_tls, url) in [
+            ("--cert-file=c", true, "https://a:2379"),
+            ("--auto-tls", true, "https://a:2379"),
+            ("--cert-file=c", false, "http://127.0.0.1:2379"),
+            ("--cert-file=c --listen-client-urls=http://0.0.0.0:2379", true, "http://a:2379"),
+            ("--auto-tls=false", true, "http://a:2379"),
+        ] {
+            let given = as_variables(&Vec::from_iter(flags.split(' ').map(str::to_owned)));
+            let derived = client_urls(&["http://a:2380".to_owned()], &given, agent_has_tls);
+            assert_eq!(derived, [url], "{flags}");
+        }
     }
 
     #[test]

@@ -84,6 +84,30 @@ impl Clocks {
     }
 }
 
+/// The time since which `span_ms` have passed, judged by the ascending `times_ms` at which
+/// something was recorded, the last of which is now.
+///
+/// Where one clock is the only witness, its jump looks like a long pause between two records. So
+/// the longest pause does not count, and any other counts for at most an hour or a quarter of the
+/// span. Pauses within [`STOP_MS`] always count.
+pub fn start_of_span(times_ms: &[i64], span_ms: i64) -> i64 {
+    let most_ms = (span_ms / 4).max(3_600_000);
+    let (mut left_ms, mut longest_ms) = (span_ms, 0);
+    for pair in times_ms.windows(2).rev() {
+        let mut pause_ms = pair[1].saturating_sub(pair[0]);
+        if pause_ms > STOP_MS.max(longest_ms) {
+            std::mem::swap(&mut pause_ms, &mut longest_ms);
+        }
+        if pause_ms.min(most_ms) >= left_ms {
+            // The jump may be anywhere within a long pause.
+            let is_short = pair[1].saturating_sub(pair[0]) <= STOP_MS;
+            return if is_short { pair[1].saturating_sub(left_ms) } else { pair[0] };
+        }
+        left_ms -= pause_ms.min(most_ms);
+    }
+    times_ms.first().map_or(i64::MIN, |first_ms| first_ms.saturating_sub(left_ms))
+}
+
 impl fmt::Display for Skew {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let apart = std::time::Duration::from_millis(self.ahead_ms.unsigned_abs());
@@ -98,6 +122,35 @@ mod tests {
 
     fn apart(own_ms: i64, store_ms: i64) -> Clocks {
         Clocks { own_ms, store_ms: Some(store_ms) }
+    }
+
+    const HOUR_MS: i64 = 3_600_000;
+
+    #[test]
+    fn a_span_moves_on_with_regular_records() {
+        let hourly = Vec::from_iter((0..=100).map(|hour| hour * HOUR_MS));
+        assert_eq!(start_of_span(&hourly, 24 * HOUR_MS), 75 * HOUR_MS);
+        assert_eq!(start_of_span(&[0, 50_000, 100_000], 60_000), 40_000);
+        let weekly = Vec::from_iter((0..=100).map(|week| week * 168 * HOUR_MS));
+        assert_eq!(start_of_span(&weekly, 24 * HOUR_MS), weekly[95]);
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_jump_of_the_clock_takes_nothing_out_of_a_span(
+            pauses_ms in proptest::collection::vec(1..30 * HOUR_MS, 1..60),
+            (at, jump_ms) in (0..60usize, STOP_MS..10_000 * HOUR_MS),
+            span_ms in 1..900 * HOUR_MS,
+        ) {
+            let mut true_ms = vec![0];
+            pauses_ms.iter().for_each(|pause| true_ms.push(true_ms[true_ms.len() - 1] + pause));
+            let shift = |index| if index > at % pauses_ms.len() { jump_ms } else { 0 };
+            let shown_ms = Vec::from_iter(true_ms.iter().zip(0..).map(|(ms, index)| ms + shift(index)));
+            let (start_ms, now_ms) = (start_of_span(&shown_ms, span_ms), true_ms[pauses_ms.len()]);
+            for (shown_ms, true_ms) in shown_ms.into_iter().zip(true_ms) {
+                proptest::prop_assert!(shown_ms > start_ms || now_ms - true_ms >= span_ms);
+            }
+        }
     }
 
     #[test]

@@ -14,7 +14,7 @@ pub use tree::{Entry, Node, Step};
 use serde::de::DeserializeSeed;
 use std::borrow::Cow;
 use std::cell::Cell;
-use tree::{Build, Locate, MAX_TREE_BYTES};
+use tree::{Build, Locate, MAX_TREE_BYTES, Spelling};
 use zeroize::Zeroizing;
 
 /// The largest file that is accepted, bytes.
@@ -102,6 +102,12 @@ impl Document {
     pub fn locate(&self, steps: &[Step]) -> Option<(usize, usize)> {
         let location = Locate(steps).deserialize(self.deserializer()).err()?.location()?;
         Some((location.line(), location.column()))
+    }
+
+    /// Whether a field at the top is written as `null` or `~`. YAML reads an empty value alike.
+    pub fn spells_null(&self, name: &str) -> bool {
+        let spelling = Spelling(name).deserialize(self.deserializer()).ok().flatten();
+        matches!(self.root.field(name), Node::Null) && spelling.is_some_and(|it| !it.is_empty())
     }
 
     /// Refuses a file with a second document, whose author would believe it to be in effect.

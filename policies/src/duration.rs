@@ -32,6 +32,12 @@ pub enum DurationError {
         /// The given text, shortened.
         read: String,
     },
+    /// `m` in a time for which data is kept.
+    #[error("{read:?} may mean minutes or months: write min for minutes, or days as in 30d")]
+    Ambiguous {
+        /// The given text, shortened.
+        read: String,
+    },
     /// The duration is longer than [`LONGEST`].
     #[error("duration {read:?}: at most 100 years (36525d)")]
     TooLong {
@@ -57,6 +63,7 @@ pub fn parse(read: &str) -> Result<Duration, DurationError> {
         let (number, after) = rest.split_at(digits);
         let letters = after.bytes().take_while(u8::is_ascii_alphabetic).count();
         let (unit, after) = after.split_at(letters);
+        let unit = if unit == "min" { "m" } else { unit };
         let (_, unit_ms) = UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(syntax)?;
         if number.is_empty() {
             return Err(syntax());
@@ -68,6 +75,21 @@ pub fn parse(read: &str) -> Result<Duration, DurationError> {
     }
     let duration = Duration::from_millis(total_ms);
     if duration > LONGEST { Err(too_long()) } else { Ok(duration) }
+}
+
+/// Parses how long data is kept. restic and borg read `m` as months, so it must be written `min`.
+pub fn parse_retention(read: &str) -> Result<Duration, DurationError> {
+    match has_bare_m(read) {
+        true => Err(DurationError::Ambiguous { read: shorten(read) }),
+        false => parse(read),
+    }
+}
+
+/// Whether a text has the unit `m`, other than after hours as in `1h30m`.
+pub fn has_bare_m(read: &str) -> bool {
+    let words = read.split(|letter: char| !letter.is_alphabetic()).filter(|word| !word.is_empty());
+    let before = std::iter::once("").chain(words.clone());
+    words.zip(before).any(|(unit, before)| unit.eq_ignore_ascii_case("m") && before != "h")
 }
 
 /// The shortest exact text of whole milliseconds: `1d12h`, `0s`. Weeks are written as days.
@@ -169,6 +191,19 @@ mod tests {
         }
         for read in ["36526d", "99999999999999999999d", "18446744073709551615w"] {
             assert!(matches!(parse(read), Err(DurationError::TooLong { .. })), "{read}");
+        }
+    }
+
+    #[test]
+    fn a_time_for_keeping_data_has_no_m_that_could_mean_months() {
+        for read in ["1m", " 12m ", "1m7d", "1w6m", "90m30s"] {
+            assert!(
+                matches!(parse_retention(read), Err(DurationError::Ambiguous { .. })),
+                "{read}"
+            );
+        }
+        for (read, ms) in [("90min", 5_400_000), ("1h30m", 5_400_000), ("5ms", 5), ("0", 0)] {
+            assert_eq!(parse_retention(read), Ok(Duration::from_millis(ms)), "{read}");
         }
     }
 

@@ -27,7 +27,7 @@ pub use machine::addresses::is_local_url;
 #[doc(hidden)]
 pub use machine::probe::client_urls;
 pub use machine::probe::versions;
-pub use machine::services;
+pub use machine::{leader, services};
 
 use std::path::{Path, PathBuf};
 

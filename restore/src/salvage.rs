@@ -284,7 +284,8 @@ fn check_value(key: &[u8], value: &[u8]) -> ValueCheck {
 pub async fn backup_of(state: &StateReader, folder: &Path) -> Result<Backup, RescueError> {
     let sandbox = Sandbox::create(folder).map_err(at(folder))?;
     let path = sandbox.path().join("backup.db");
-    fetch::export(state, &path, None).await?;
+    let export = Export::begin(&path, state.small_buckets().await?, state.trim_to)?;
+    fetch::finish_export(state, export).await?;
     let facts = state.reader.facts();
     let has_exact_index = state.revision() == facts.revision && !facts.is_from_log();
     Ok(Backup { database: InputFile::open(&path, &Arc::default())?, has_exact_index })

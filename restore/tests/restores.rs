@@ -9,7 +9,7 @@ use holdfast_core::versions::EtcdVersion;
 use holdfast_peers::any_etcd;
 use holdfast_restore::fetch::{export, select_in};
 use holdfast_restore::plan::{BumpChoice, Host, PlannedSnapshot, RestorePlan, RestoreRequest};
-use holdfast_restore::point::high_water;
+use holdfast_restore::point::served;
 use holdfast_restore::restore::{RestoreError, RestoreReport, restore};
 use holdfast_restore::select::Selector;
 use holdfast_restore::server::Ports;
@@ -32,7 +32,7 @@ pub(crate) async fn restored(
 ) -> Result<RestoreReport, RestoreError> {
     let outcome = Outcome::new(false);
     let selected = outcome.take(select_in(vault.chain(), selector).unwrap());
-    let high_water = high_water(vault.chain(), &selected).await;
+    let served = served(vault.chain(), &selected).await;
     let reader = vault.reader(selected.number).await.unwrap();
     let request = RestoreRequest {
         name: "m1".to_owned(),
@@ -50,7 +50,7 @@ pub(crate) async fn restored(
         vault: "test",
         selected: &selected,
         facts: &facts,
-        high_water,
+        served,
         size: state.size(),
     };
     let plan = outcome.take(RestorePlan::make(&snapshot, &request, &host).unwrap());

@@ -410,7 +410,7 @@ impl VaultPlace {
             bail!(Failure::Refused.because(format!(
                 "{} is a replica, and a commit of its own would end its updates. Run this on the \
                  vault, and the agent copies the result. If the replica is to become the vault, \
-                 name it as vault.url in the agent's configuration",
+                 name it as vault.url in the agent's configuration, or run `holdfast backup --take-over`",
                 self.place.address
             )));
         }

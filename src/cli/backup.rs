@@ -3,14 +3,14 @@
 use super::access::{CredentialsArgument, DEFAULT_CONFIG, connect};
 use super::logging::{self, LogArguments};
 use super::target::{TargetArguments, path_in, user_state_directory};
-use super::{agent, creation, failure, runtime};
+use super::{agent, creation, failure, place, runtime};
 use crate::cli::document::Document;
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use holdfast_agent::Config;
 use holdfast_agent::config::LogConfig;
 use holdfast_agent::vaults::{self, OpenError, VaultPlace};
-use holdfast_policies::outcome::{Failure, Kind, Outcome};
+use holdfast_policies::outcome::{Failure, Outcome};
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::ownership::create_private_folders;
 use holdfast_vault::{Vault, VaultError};
@@ -35,8 +35,8 @@ pub(crate) struct BackupArguments {
     name: Option<String>,
     #[command(flatten)]
     packs: creation::PacksArgument,
-    /// Back up this cluster although the vault holds the history of another one. The old history
-    /// stays restorable. If the history is the same, give up the fallback chains that the cluster
+    /// Back up this cluster although the vault holds the history of another one, or is a copy. The
+    /// old history stays restorable. If the history is the same, give up the fallback chains that the cluster
     /// may not continue
     #[arg(long)]
     take_over: bool,
@@ -64,6 +64,7 @@ pub(crate) fn run(
     if arguments.init || !config.has_file() {
         let vault = runtime()?.block_on(arguments.open(&config, outcome))?;
         if !config.has_file() {
+            place::remember(&config.vault.address()?, &config.state_directory);
             config.state_directory.push(vault.access().cluster().to_string());
         }
     }
@@ -114,20 +115,8 @@ impl BackupArguments {
         let lacks_vault = creation::lacks_vault(config).await;
         let opened = vaults::open_or_repair(config, &connect(), None, None).await;
         if opened.is_err() && lacks_vault? {
-            let was_used = !config.has_file() && config.state_directory.exists();
-            let loss = format!("the vault that earlier backups used is no longer at {address}");
-            match (self.init, was_used) {
-                (false, false) => bail!(
-                    Failure::NoVault
-                        .because(format!("{address} has no vault; add --init to create one"))
-                ),
-                (false, true) => bail!(Failure::NoVault.because(format!(
-                    "{loss}. Check that its disk is mounted, and run `holdfast vault check` on it. \
-                     To create an empty vault instead, add --init"
-                ))),
-                (true, true) => outcome.add(Kind::VaultReplaced, loss),
-                (true, false) => {}
-            }
+            let text = format!("{address} has no vault; add --init to create one");
+            ensure!(self.init, Failure::NoVault.because(text));
             return self.create(config, outcome).await;
         }
         if let Some(file) = config.vault.encryption_config.as_ref().filter(|_| self.init) {
@@ -150,10 +139,12 @@ impl BackupArguments {
             opened => opened?,
         };
         ensure!(
-            config.has_file() || !vault.store().exists(&vault.access().names().replica()).await?,
+            config.has_file()
+                || self.take_over
+                || !vault.store().exists(&vault.access().names().replica()).await?,
             Failure::Refused.because(format!(
                 "{address} is a replica, and a backup to it would end its updates; give the vault \
-                 itself"
+                 itself, or make this the vault with --take-over"
             ))
         );
         if let Some(name) = self.name.as_ref().filter(|name| *name != vault.cluster_name()) {
@@ -170,13 +161,19 @@ impl BackupArguments {
         let name = creation::cluster_name(self.name.as_deref(), config)?;
         let keys = config.vault.encryption_config.as_deref();
         if let Some(file) = keys.filter(|file| !file.exists()) {
-            creation::check_outside(file, &creation::stores(config)?)?;
+            place::check_outside(file, &creation::stores(config)?)?;
             creation::write_new(file, &creation::new_keys()?)?;
             outln!("Wrote a new key to {}", file.display());
         }
         let place = VaultPlace::configured(&config.vault, &connect())?;
         place.providers.check_wraps(place.providers.unsealed())?;
-        let vault = creation::create(&place, self.packs.options(&place, name), outcome).await?;
+        let vault = creation::create(
+            &place,
+            self.packs.options(&place, name),
+            (Some(config), keys),
+            outcome,
+        )
+        .await?;
         outln!("Created a vault at {}", place.address);
         match vault.is_unsealed() {
             true => outln!("This vault is NOT ENCRYPTED."),

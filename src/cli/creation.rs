@@ -2,13 +2,12 @@
 
 use super::access::connect;
 use super::consent::{self, Consent};
+use super::place::{check_outside, check_unused};
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
 use holdfast_agent::Config;
-use holdfast_agent::report::state::AgentState;
 use holdfast_agent::vaults::VaultPlace;
 use holdfast_policies::outcome::{Failure, Kind, Outcome};
-use holdfast_restore::control_plane::files::Disk;
 use holdfast_vault::format::ROOT_NAME;
 use holdfast_vault::ownership::create_private_folders;
 use holdfast_vault::store::Address;
@@ -50,31 +49,32 @@ pub(super) fn cluster_name(given: Option<&str>, config: &Config) -> anyhow::Resu
     }
 }
 
-/// Whether the configured address has no vault. It is an error if the agent has had one.
+async fn is_empty(place: &VaultPlace) -> anyhow::Result<bool> {
+    Ok(place.address.is_missing_folder() || !place.store(false)?.exists(ROOT_NAME).await?)
+}
+
+/// Whether the configured address has no vault. It is an error if this machine remembers one.
 pub(super) async fn lacks_vault(config: &Config) -> anyhow::Result<bool> {
     let place = VaultPlace::keyless(&config.vault, &connect())?;
-    let is_new =
-        place.address.is_missing_folder() || !place.store(false)?.exists(ROOT_NAME).await?;
-    let has_backed_up = config.has_file()
-        && AgentState::load(&config.state_directory).is_ok_and(|it| it.witness.is_some());
-    ensure!(
-        !is_new || !has_backed_up,
-        Failure::NoVault.because(format!(
-            "{} has no vault, but this node has backed up before: see \
-             docs/runbooks/stolen-credentials.md, or remove agent.json in {} to begin anew",
-            place.address,
-            config.state_directory.display()
-        ))
-    );
+    let is_new = is_empty(&place).await?;
+    if is_new {
+        check_unused(&place.address, Some(config))?;
+    }
     Ok(is_new)
 }
 
-/// Creates a vault, but not over what is left of a deleted one.
+/// Creates a vault, but not over what is left of a deleted one. `config` and `keys` are the files
+/// that name it and open it.
 pub(super) async fn create(
     place: &VaultPlace,
     options: VaultOptions,
+    (config, keys): (Option<&Config>, Option<&Path>),
     outcome: &Outcome,
 ) -> anyhow::Result<Vault> {
+    keys.map_or(Ok(()), |keys| check_outside(keys, std::slice::from_ref(&place.address)))?;
+    if is_empty(place).await? {
+        check_unused(&place.address, config)?;
+    }
     let store = place.store(true)?;
     if !store.exists(ROOT_NAME).await?
         && let Some(hidden) = place.hidden(&store).await
@@ -82,30 +82,13 @@ pub(super) async fn create(
         && !store.exists(ROOT_NAME).await?
     {
         // What is left of it would be taken for a vault that lacks only its root.
-        let is_empty = store.folders("c").await?.is_empty();
+        let is_gone = store.folders("c").await?.is_empty();
         let text = format!("choose another prefix, since there is a vault here: {hidden}");
-        ensure!(is_empty, Failure::Refused.because(text));
+        ensure!(is_gone, Failure::Refused.because(text));
         outcome.add(Kind::VaultHidden, format!("there was a vault here before: {hidden}"));
     }
     consent::permit(outcome, Consent::Implied)?;
     Ok(Vault::init(store, options).await?)
-}
-
-/// Refuses a file with a key inside one of these stores, also through a link.
-pub(super) fn check_outside(file: &Path, stores: &[Address]) -> anyhow::Result<()> {
-    let real = |path: &Path| Disk::own().locate(&std::path::absolute(path)?.to_string_lossy());
-    for store in stores {
-        if let Address::Local(folder) = store
-            && real(file)?.starts_with(real(folder)?)
-        {
-            bail!(Failure::Refused.because(format!(
-                "{} is inside the vault {store}, so whoever reads that or a copy would have its \
-                 key; choose another place",
-                file.display()
-            )));
-        }
-    }
-    Ok(())
 }
 
 /// The vault of a configuration, and its replicas.

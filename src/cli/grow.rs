@@ -14,6 +14,7 @@ use holdfast_restore::grow::{
     self, AskOperator, GrowDeadlines, GrowEvent, GrowRequest, MemberStart, NewMember,
 };
 use holdfast_restore::node::Node;
+use holdfast_restore::start::{ClientTls, default_client_urls, is_https};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -176,6 +177,13 @@ fn members(arguments: &GrowArguments) -> anyhow::Result<Vec<NewMember>> {
         let member = members.iter_mut().find(|member| member.name == name);
         let text = format!("--client-url {text}: there is no --add for member {name}");
         member.ok_or_else(|| Failure::Usage.because(text))?.client_urls.push(url);
+    }
+    let has_certificate = arguments.tls.has_client_certificate();
+    for member in members.iter_mut().filter(|it| has_certificate && it.client_urls.is_empty()) {
+        // With https peers the default has TLS anyway, and the member may advertise another URL.
+        if !is_https(&member.peer_urls) {
+            member.client_urls = default_client_urls(&member.peer_urls, ClientTls::Given);
+        }
     }
     Ok(members)
 }

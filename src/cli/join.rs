@@ -18,7 +18,9 @@ use holdfast_restore::grow::join::Join;
 use holdfast_restore::grow::{ClusterQuota, GrowError, GrowEvent, MemberStart, NewMember};
 use holdfast_restore::node::Node;
 use holdfast_restore::plan::shell_line;
-use holdfast_restore::start::{Certificate, PLACEHOLDER, TlsFiles};
+use holdfast_restore::start::{
+    Certificate, ClientTls, PLACEHOLDER, TlsFiles, default_client_urls, is_https,
+};
 use holdfast_server::config::Config;
 use holdfast_server::config::variables::{
     UNIT_SETTINGS, Variables, as_variables, of_unit, with_absolute_paths,
@@ -80,6 +82,24 @@ pub(crate) struct JoinArguments {
     /// Further flags of the server; see `holdfast server --help`
     #[arg(last = true, value_name = "SERVER_FLAG")]
     server_flags: Vec<String>,
+}
+
+impl JoinArguments {
+    /// The new member. Its certificate may be among the options, the server's flags or the
+    /// variables.
+    fn member(&self, variables: &Variables) -> anyhow::Result<NewMember> {
+        let (peer_urls, mut client_urls) = (self.peer_urls.clone(), self.client_urls.clone());
+        super::urls::check_peer_urls(&peer_urls, &client_urls, &self.etcd.endpoints)?;
+        let settings = as_variables(&variables.completed(&self.server_flags));
+        let tls = match self.tls.has_client_certificate() || settings.has_client_tls() {
+            true => ClientTls::Given,
+            false => ClientTls::of_cluster(&self.etcd.endpoints),
+        };
+        if client_urls.is_empty() && tls != ClientTls::Unused && !is_https(&peer_urls) {
+            client_urls = default_client_urls(&peer_urls, tls);
+        }
+        Ok(NewMember { name: self.name.clone(), peer_urls, client_urls })
+    }
 }
 
 /// What the server's command line is made of.
@@ -197,11 +217,8 @@ fn caveats(
 
 pub(crate) fn run(arguments: &JoinArguments, outcome: &Outcome) -> anyhow::Result<Ended> {
     server::keep_returning_memory();
-    let JoinArguments { name, peer_urls, client_urls, .. } = arguments;
-    let (name, peer_urls, client_urls) = (name.clone(), peer_urls.clone(), client_urls.clone());
-    super::urls::check_peer_urls(&peer_urls, &client_urls, &arguments.etcd.endpoints)?;
-    let member = NewMember { name, peer_urls, client_urls };
     let variables = Variables(server::environment());
+    let member = arguments.member(&variables)?;
     let tls = arguments.tls.files(tls_of(&variables, Node::inspect(Path::new("/")).tls()));
     let unit = match of_unit(Path::new(UNIT_SETTINGS)) {
         Err(_) if arguments.data_dir.is_some() => None,

@@ -45,6 +45,7 @@ pub(crate) mod logging;
 mod ls;
 mod member;
 mod newer;
+mod place;
 mod point;
 mod progress;
 mod reclaim;

@@ -20,6 +20,7 @@ use holdfast_policies::moment::Moment;
 use holdfast_policies::outcome::{Caveat, Failure, Kind, Noted, Outcome, Permit};
 use holdfast_restore::control_plane::files::{Disk, secret};
 use holdfast_restore::control_plane::layout::Layout;
+use holdfast_restore::plan::BumpChoice;
 use holdfast_restore::plan::shell_line;
 use holdfast_restore::recover::decide::Refusal;
 use holdfast_restore::recover::distribution::Preparation;
@@ -86,6 +87,9 @@ pub(crate) struct RecoverArguments {
     /// another CA than the data
     #[arg(long)]
     accept_missing_keys: bool,
+    /// How far to raise a new cluster's revision: auto, none, or a number to add
+    #[arg(long, default_value = "auto", conflicts_with_all = ["join", "stop"])]
+    bump: BumpChoice,
     #[command(flatten)]
     source: SourceArguments,
 }
@@ -126,6 +130,7 @@ pub(super) fn restore_files(
             name: None,
             address: None,
             accept_missing_keys: false,
+            bump: BumpChoice::Auto,
         },
         outcome,
     )
@@ -171,13 +176,13 @@ fn after_change(error: RecoverError, change: impl FnOnce(String) -> String) -> a
     }
 }
 
-pub(super) fn undo(yes: bool, outcome: &Outcome) -> anyhow::Result<Document> {
+pub(super) fn undo(yes: bool, bump: BumpChoice, outcome: &Outcome) -> anyhow::Result<Document> {
     let _lock = journal::lock()?;
     let last = outcome.take(undo::Undo::last()?);
     outln!("{last}");
     let permit = consent::permit(outcome, Consent::unless(yes, "Go on?"))?;
     let transcript = Transcript::begin()?;
-    let done = runtime()?.block_on(last.execute(now_ms(), outcome, &permit));
+    let done = runtime()?.block_on(last.execute((bump, now_ms()), outcome, &permit));
     let (steps, error) = match done {
         Ok(steps) => (steps, None),
         Err(error) => (Vec::new(), Some(after_change(error, |message| message))),
@@ -207,6 +212,7 @@ impl Run<'_> {
             keeps_survivor: arguments.survivor,
             keeps_data: arguments.keeps_data,
             accepts_missing_keys: arguments.accept_missing_keys,
+            bump: arguments.bump,
             supply: place.map(supply).transpose()?,
             now_ms: self.began_ms,
         })

@@ -11,15 +11,20 @@ use super::source::SourceArguments;
 use super::urls::check_peer_urls;
 use super::{describe, newer, now_ms, runtime};
 use clap::Args;
+use holdfast_agent::Config;
+use holdfast_agent::etcd::survey::client_config;
+use holdfast_api::client::{Pem, Tls};
 use holdfast_core::versions::EtcdVersion;
 use holdfast_policies::outcome::{Failure, Outcome};
 use holdfast_restore::node::Node;
 use holdfast_restore::plan::{BumpChoice, Host, PlannedSnapshot, RestorePlan, RestoreRequest};
 use holdfast_restore::point;
+use holdfast_restore::recover::leader;
 use holdfast_restore::recover::undo::undo_restore;
 use holdfast_restore::restore::restore;
 use holdfast_restore::select::Selected;
 use holdfast_restore::server::{ServerProgram, version_of};
+use holdfast_restore::start::TlsFiles;
 use holdfast_restore::state::StateReader;
 use holdfast_restore::swap::Place;
 use member::{Member, MemberArguments};
@@ -64,6 +69,9 @@ pub(crate) struct UndoArguments {
     /// files, and start the node as it was]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
+    /// How far to raise the revision of an only member: auto, none, or a number to add
+    #[arg(long, default_value = "auto")]
+    bump: BumpChoice,
     /// Do not ask before the node is stopped
     #[arg(short, long, conflicts_with = "data_dir")]
     yes: bool,
@@ -79,11 +87,13 @@ pub(crate) fn run(arguments: &RestoreArguments, outcome: &Outcome) -> anyhow::Re
     runtime()?.block_on(async {
         let source = &arguments.source;
         let file = source.file.import(&source.vault, &std::env::temp_dir(), outcome).await?;
-        let (selected, mut vault) = match file {
-            Some(file) => (newer::select((&file.vault, None), &source.which).await?, file.vault),
+        let (selected, mut vault, config) = match file {
+            Some(file) => {
+                (newer::select((&file.vault, None), &source.which).await?, file.vault, None)
+            }
             None => {
                 let (place, vault) = source.open(outcome).await?;
-                (source.select(&place, &vault).await?.0, vault)
+                (source.select(&place, &vault).await?.0, vault, place.config)
             }
         };
         let selected = take_state(selected, &vault, outcome);
@@ -104,11 +114,15 @@ pub(crate) fn run(arguments: &RestoreArguments, outcome: &Outcome) -> anyhow::Re
             vault: vault.store().address(),
             selected: &selected,
             facts: &facts,
-            high_water: point::high_water(vault.chain(), &selected).await,
+            served: point::served(vault.chain(), &selected).await,
             size: state.size(),
         };
-        let request = request(arguments, member, &selected).await?;
+        let mut request = request(arguments, member, &selected).await?;
+        request.newest_commit =
+            Some(if vault.store().is_temporary() { 0 } else { vault.head().number });
         let plan = outcome.take(RestorePlan::make(&snapshot, &request, &host)?);
+        let tls = client_tls(&request.tls, config.as_ref());
+        outcome.extend(leader::second_cluster(&plan.member, &facts.members, tls.as_ref()).await);
         print(&plan, source.verbose);
         let kubelet = plan.kubelet.as_ref().filter(|_| arguments.plan_only && !source.verbose);
         kubelet.inspect(|kubelet| outln!("  then start   {kubelet}"));
@@ -131,6 +145,14 @@ pub(crate) fn run(arguments: &RestoreArguments, outcome: &Outcome) -> anyhow::Re
         });
         Ok(Document::object(json!({"plan": plan, "result": report})).failed_with(ended.err()))
     })
+}
+
+/// A certificate with which the old members can be asked: the agent's, or else the new member's.
+fn client_tls(files: &TlsFiles, config: Option<&Config>) -> Option<Tls> {
+    let of_agent = config.and_then(|config| client_config(&config.etcd).ok()?.tls);
+    let own = files.client.as_ref().or(files.peer.as_ref()).filter(|own| own.key.exists());
+    let identity = own.map(|own| (Pem::File(own.cert.clone()), Pem::File(own.key.clone())));
+    of_agent.or(Some(Tls { identity, ..Tls::unverified() }))
 }
 
 /// What the flags lack is a fault of the command line, as for clap.
@@ -163,7 +185,9 @@ async fn request(
 ) -> anyhow::Result<RestoreRequest> {
     let mut export_flags = arguments.source.which.flags(selected);
     export_flags.extend(arguments.source.file.flags().unwrap_or_default());
-    export_flags.extend(["--bump".to_owned(), arguments.bump.to_string()]);
+    if arguments.bump != BumpChoice::Auto {
+        export_flags.extend(["--bump".to_owned(), arguments.bump.to_string()]);
+    }
     let image_version = member.manifest.as_ref().and_then(|it| it.version());
     let image_version = image_version.filter(|version| version.check_target().is_ok());
     let target = match &arguments.server {
@@ -181,21 +205,27 @@ async fn request(
         target,
         bump: arguments.bump,
         prove_hash: !arguments.skip_hash,
-        made_up_ttl_seconds: 0,
+        newest_commit: None,
         export_flags,
     })
 }
 
 pub(crate) fn undo(arguments: &UndoArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let Some(data_dir) = &arguments.data_dir else {
-        return super::recover::undo(arguments.yes, outcome);
+        return super::recover::undo(arguments.yes, arguments.bump, outcome);
     };
     let (place, permit) = (Place::inspect(data_dir)?, consent::permit(outcome, Consent::Implied)?);
-    let undone = outcome.take(undo_restore(&place, now_ms(), &permit)?);
+    let undone = outcome.take(runtime()?.block_on(undo_restore(
+        &place,
+        arguments.bump,
+        now_ms(),
+        &permit,
+    ))?);
     outln!("{undone}");
     Ok(Document::object(json!({
         "changed": true,
-        "put_back": undone.put_back,
-        "undone_data_dir": undone.restored_now_at.to_string_lossy(),
+        "put_back": undone.swap.as_ref().is_none_or(|swap| swap.put_back),
+        "undone_data_dir": undone.swap.as_ref().map(|swap| swap.restored_now_at.to_string_lossy()),
+        "raised_to": undone.raised_to,
     })))
 }

@@ -19,7 +19,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
 use holdfast_agent::Config;
 use holdfast_agent::config::detect::{detect, quoted};
-use holdfast_agent::config::{draft, machine, sandbox};
+use holdfast_agent::config::{machine, sandbox};
 use holdfast_agent::daemon::preflight::{Finding, on_this_machine, over_the_network, unsupported};
 use holdfast_agent::daemon::socket::{Answer, Request, ask};
 use holdfast_agent::vaults::VaultPlace;
@@ -143,9 +143,9 @@ impl SetupArguments {
         let own =
             config.vault.encryption_config.clone().context("setup needs an encrypted vault")?;
         let (is_new, stores) = (creation::lacks_vault(config).await?, creation::stores(config)?);
-        creation::check_outside(&own, &stores).context("vault.encryptionConfig")?;
+        super::place::check_outside(&own, &stores).context("vault.encryptionConfig")?;
         if let Some(sheet) = self.sheet(is_new) {
-            creation::check_outside(sheet.as_ref(), &stores).context("--sheet")?;
+            super::place::check_outside(sheet.as_ref(), &stores).context("--sheet")?;
         }
         match &self.keys {
             Some(path) => {
@@ -186,29 +186,19 @@ impl SetupArguments {
         let vault = match is_new {
             true => {
                 let name = creation::cluster_name(self.name.as_deref(), config)?;
-                creation::create(&place, self.packs.options(&place, name), outcome).await?
+                creation::create(
+                    &place,
+                    self.packs.options(&place, name),
+                    (Some(config), None),
+                    outcome,
+                )
+                .await?
             }
             false => Vault::open(place.store(false)?, place.options()).await?,
         };
         outln!("{} the vault at {}", if is_new { "Created" } else { "Opened" }, place.address);
         Ok((vault, is_new))
     }
-}
-
-/// Gives a new configuration the long window, if the vault packs its log and has no window yet.
-/// Further nodes take the window from the vault.
-fn set_window(config: &mut Config, vault: &Vault, files: &mut Planned) -> anyhow::Result<()> {
-    let is_first = vault.head().packs_log && vault.head().revision_log.is_none();
-    let planned =
-        files.content(DEFAULT_CONFIG).filter(|_| is_first && files.writes.has(DEFAULT_CONFIG));
-    if let Some(text) = planned.map(|text| draft::with_long_window(&String::from_utf8_lossy(&text)))
-    {
-        files.put(private_file(DEFAULT_CONFIG, text.as_str()));
-        let credentials = config.vault.credentials.clone();
-        *config = Config::parse(text, Path::new(DEFAULT_CONFIG))?;
-        config.vault.credentials = credentials;
-    }
-    Ok(())
 }
 
 async fn check(config: &Config, outcome: &Outcome) -> anyhow::Result<()> {
@@ -316,7 +306,6 @@ pub(crate) fn run(arguments: &SetupArguments, outcome: &Outcome) -> anyhow::Resu
     let permit = consent::permit(outcome, Consent::Implied)?;
     let (mut vault, is_new) =
         runtime.block_on(arguments.open(&mut config.clone(), &mut files, (outcome, &permit)))?;
-    set_window(&mut config, &vault, &mut files)?;
     let has_new_proxy = proxy.add()?;
     write(&mut files, &permit)?;
     if let Some(path) = &agent.binary {

@@ -36,7 +36,7 @@ impl TargetArguments {
         let keys = self.keys.clone().or_else(|| path_in("HOLDFAST_KEYS")).context(
             "give the key file with --keys FILE; for a new vault, `holdfast backup --init` makes it",
         )?;
-        super::creation::check_outside(&keys, std::slice::from_ref(&address)).context("--keys")?;
+        super::place::check_outside(&keys, std::slice::from_ref(&address)).context("--keys")?;
         let mut vault = Section::default();
         vault.set("url", Some(address.to_string()));
         vault.set("clusterId", self.cluster.as_deref());

@@ -2,7 +2,7 @@
 
 use anyhow::bail;
 use holdfast_policies::outcome::Failure;
-use holdfast_restore::start::default_client_urls;
+use holdfast_restore::start::{ClientTls, default_client_urls};
 
 /// Fails if a peer URL has the address of a client URL, since etcd cannot serve both on one port.
 /// Without `client_urls` the member gets the usual ones, and the `known` ones of its cluster count.
@@ -13,7 +13,7 @@ pub(super) fn check_peer_urls<'a>(
 ) -> anyhow::Result<()> {
     let mut taken = client_urls.to_vec();
     if taken.is_empty() {
-        taken.extend(default_client_urls(peer_urls));
+        taken.extend(default_client_urls(peer_urls, ClientTls::Unused));
         taken.extend(known.into_iter().cloned());
     }
     let is_taken = |url: &&String| taken.iter().any(|client| address(client) == address(url));

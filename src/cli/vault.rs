@@ -17,7 +17,8 @@ use super::runtime;
 use crate::cli::document::Document;
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use holdfast_policies::moment::{Direction, Moment, MomentError};
+use holdfast_policies::duration::{self, DurationError};
+use holdfast_policies::moment::{Direction, Moment};
 use holdfast_policies::outcome::{Answer, Caveat, Failure, Kind, Outcome};
 use holdfast_vault::VaultError;
 use holdfast_vault::hidden::LogSearch;
@@ -220,7 +221,8 @@ async fn create_cluster(
         outln!("Added a cluster to the vault at {}", vault.store().address());
         vault
     } else {
-        let vault = create(&place, options, outcome).await?;
+        let keys = resolved.key_file.as_deref();
+        let vault = create(&place, options, (resolved.config.as_ref(), keys), outcome).await?;
         outln!("Created a vault at {}", vault.store().address());
         vault
     };
@@ -266,8 +268,12 @@ pub(crate) struct PinArguments {
 }
 
 /// Parses a time in the future, in this machine's time zone.
-fn parse_future_time(text: &str) -> Result<Moment, MomentError> {
-    Moment::read(text, Timestamp::now(), &TimeZone::system(), Direction::Ahead)
+fn parse_future_time(text: &str) -> anyhow::Result<Moment> {
+    let moment = Moment::read(text, Timestamp::now(), &TimeZone::system(), Direction::Ahead)?;
+    // A time of day may end in `p.m.`.
+    let is_ambiguous = duration::has_bare_m(text) && !text.contains(['.', ':']);
+    anyhow::ensure!(!is_ambiguous, DurationError::Ambiguous { read: text.to_owned() });
+    Ok(moment)
 }
 
 async fn pin(arguments: &PinArguments, outcome: &Outcome) -> anyhow::Result<Document> {

@@ -67,14 +67,14 @@ class Member:
             "vault": {"url": str(cluster.vault), "encryptionConfig": "keys.yaml",
                       "replicas": cluster.replicas},
             "revisionLog": {"recoveryPoint": cluster.recovery_point},
+            "drill": None,
             "schedule": {"retryAfter": "1s", "longestRetry": "2s"},
             "hooks": {"command": ["sh", "-c", f"cat >> {cluster.hooks}"]},
             "stateDirectory": str(self.volume / "agent"),
             "run": cluster.run | upstream,
             **cluster.sections,
         }
-        given = {name: fields for name, fields in sections.items() if fields is not None}
-        self.config.write_text(json.dumps(given))
+        self.config.write_text(json.dumps(sections))
         peers = ",".join(f"{other.name}=http://{other.host}:2380" for other in cluster.members)
         with self.lock:
             self.process = subprocess.Popen(

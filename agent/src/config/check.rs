@@ -57,7 +57,10 @@ impl Config {
         self.hooks.as_ref().map_or(Ok(()), HooksConfig::check)?;
         match self.hooks.as_ref().and_then(|hooks| hooks.deletions) {
             Some(_) if self.revision_log.is_none() => {
-                return wrong("hooks.deletions", "it needs the section revisionLog");
+                return wrong(
+                    "hooks.deletions",
+                    "it needs the revision log, which is switched off",
+                );
             }
             Some(0 | 1_000_001..) => return wrong("hooks.deletions", "1 to 1000000"),
             _ => {}

@@ -48,11 +48,6 @@ pub struct Draft {
     pub has_control_plane: bool,
 }
 
-/// A file of [`Draft::for_daemon`], for a vault that packs its log.
-pub fn with_long_window(text: &str) -> String {
-    text.replace("\nrevisionLog: {}\n", "\nrevisionLog:\n  window: 35d\n")
-}
-
 impl Draft {
     fn text(&self) -> String {
         let Draft { etcd, vault, top, .. } = self;
@@ -88,6 +83,7 @@ listen: 127.0.0.1:9979
     pub fn for_one_backup(&self) -> Result<Config, ConfigError> {
         let mut config = Config::parse(self.text(), Path::new("the command line"))?;
         (config.path, config.prune.enabled) = (PathBuf::new(), false);
+        (config.revision_log, config.drill) = (None, None);
         config.vault.credentials = Credentials::default();
         Ok(config)
     }

@@ -71,6 +71,9 @@ impl FieldValue {
                 let reason = format!("a whole number belongs here, such as {example}, not {value}");
                 Err(E::custom(reason))
             }
+            _ if MAY_BE_OFF.contains(&self.name) && super::values::switched(value).is_ok() => {
+                Ok(())
+            }
             _ => Err(self.wrong_kind(&shown(value))),
         }
     }
@@ -79,6 +82,9 @@ impl FieldValue {
 /// Fields that count as left out if nothing follows their colon.
 const MAY_BE_EMPTY: [&str; 5] =
     ["listen", "uploadLimit", "recoveryRecipient", "within", "lineages"];
+
+/// Sections in whose place a switch may stand.
+const MAY_BE_OFF: [&str; 2] = ["revisionLog", "drill"];
 
 /// A value for a message. Long ones are not shown, because one may be a secret.
 fn shown(value: &str) -> String {

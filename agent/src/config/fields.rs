@@ -78,8 +78,7 @@ pub(super) const FILE: &[Field] = &[
         .about("Where the backups go, and how they are encrypted."),
     section("schedule", SCHEDULE, "").about("When the agent takes snapshots."),
     section("revisionLog", REVISION_LOG, "").about(
-        "With this section, even an empty one, the agent stores every revision between \
-         snapshots.",
+        "The daemon stores every revision between snapshots, unless this is `false` or `null`.",
     ),
     section("controlPlane", CONTROL_PLANE, "").about(
         "With this section, the agent stores the node's CAs, manifests and encryption keys. \
@@ -87,11 +86,11 @@ pub(super) const FILE: &[Field] = &[
     ),
     section("retention", RETENTION, "").about(
         "A snapshot is kept if any rule of any node keeps it. Without this section, the agent \
-         follows the other nodes, or else the policy that the vault records. A new vault keeps \
-         the last 24, 24 hourly, 7 daily, 5 weekly and 12 monthly snapshots.",
+         follows the other nodes, or else the vault's record. The default is the last 24, 24 \
+         hourly, 7 daily, 5 weekly and 12 monthly snapshots, and all that were there before.",
     ),
     section("prune", PRUNE, "").about("How the agent deletes what it does not keep."),
-    section("drill", DRILL, "").about("Without this section, the agent runs no drills."),
+    section("drill", DRILL, "").about("The daemon runs drills, unless this is `false` or `null`."),
     section("hooks", HOOKS, "")
         .about("Notifications when the cluster is no longer protected, and when it is again."),
     section("care", CARE, "").about("When the agent runs `holdfast reclaim`."),
@@ -206,10 +205,9 @@ const REVISION_LOG: &[Field] = &[
     value("recoveryPoint", time, "5s")
         .by_default()
         .about("The time between two uploads, and so about the RPO; 1s to 10m."),
-    value("window", time, "1d").about(
+    value("window", time, "35d").about(
         "How far back every revision can be restored: at most 400d, or 35d in a vault without \
-         packs. If nodes differ, the longest window applies. The default is 1d, unless the vault \
-         records a longer window.",
+         packs. If nodes differ, the longest window applies. The default is the vault's, or 35d.",
     ),
     value("spoolLimit", size, "2GiB")
         .by_default()
@@ -228,7 +226,7 @@ const CONTROL_PLANE: &[Field] = &[
 ];
 
 const RETENTION: &[Field] = &[
-    number("last", "3").about("Keep this many of the newest snapshots."),
+    number("last", "24").by_default().about("Keep this many of the newest snapshots."),
     value("within", time, "12h").about("Keep all snapshots up to this age."),
     number("hourly", "24").about("Keep one snapshot for each of this many hours."),
     number("daily", "7").about("The same for days."),
@@ -252,8 +250,7 @@ const PRUNE: &[Field] = &[
 ];
 
 const DRILL: &[Field] = &[
-    needed(value("schedule", crontab, "\"30 4 * * *\""))
-        .about("A crontab line, such as `\"30 4 * * *\"`."),
+    value("schedule", crontab, "\"30 4 * * *\"").by_default().about("A crontab line."),
     value("serverBinary", text, "/usr/local/bin/etcd")
         .about("The etcd to start instead of the bundled server."),
     value("apiServerBinary", text, "/usr/local/bin/kube-apiserver").about(
@@ -294,7 +291,7 @@ const HOOKS: &[Field] = &[
         .about("How many backups must fail in a row before a notification."),
     number("deletions", "100").about(
         "Also notify when a namespace, a CRD, or this many objects in a minute are deleted. \
-         This needs `revisionLog`.",
+         This needs the revision log.",
     ),
     Field::new("receivers", Form::Sections(RECEIVER), "[{format: slack, urlFile: slack-url}]")
         .about("A list of up to 16 further webhooks."),
@@ -386,7 +383,7 @@ fn text(_: &str) -> Result<(), String> {
 fn time(value: &str) -> Result<(), String> {
     if value != "0" && value.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(format!(
-            "{value} has no unit: write {value}s for seconds or {value}m for minutes"
+            "{value} has no unit: write {value}s for seconds or {value}min for minutes"
         ));
     }
     duration::parse(value).map(drop).map_err(|error| error.to_string())

@@ -52,8 +52,8 @@ mod tests {
         let least = json!({
             "etcd": {"endpoints": ["a:1"]},
             "vault": {"url": "s3://a/b", "encryptionConfig": "k", "objectLock": {"period": "30d"}},
-            "schedule": {}, "revisionLog": {}, "retention": {"last": 1}, "prune": {}, "spool": {},
-            "drill": {"schedule": "@daily"}, "hooks": {"command": ["true"]}, "log": {}, "run": {},
+            "schedule": {}, "revisionLog": {}, "retention": {"daily": 1}, "prune": {}, "spool": {},
+            "drill": {}, "hooks": {"command": ["true"]}, "log": {}, "run": {},
         });
         let parse =
             |file: &Value| format!("{:?}", Config::parse(file.to_string(), "a".as_ref()).unwrap());

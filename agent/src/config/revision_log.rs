@@ -1,7 +1,7 @@
 //! The section `revisionLog:`.
 
 use super::Size;
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 use std::time::Duration;
 
 /// How the revisions between snapshots are kept.
@@ -47,16 +47,9 @@ impl RevisionLogConfig {
         if !(60..=400 * 86_400).contains(&self.window.as_secs()) {
             return Err((
                 "revisionLog.window",
-                "1m to 400d; above 35d the vault must pack its log".to_owned(),
+                "1min to 400d; above 35d the vault must pack its log".to_owned(),
             ));
         }
         Ok(())
     }
-}
-
-/// The section's name alone switches the log on.
-pub(super) fn present<'de, D: Deserializer<'de>>(
-    from: D,
-) -> Result<Option<RevisionLogConfig>, D::Error> {
-    super::values::or_default(from).map(Some)
 }

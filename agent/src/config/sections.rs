@@ -196,7 +196,7 @@ pub struct PruneConfig {
 
 /// The section `drill:`.
 #[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct DrillConfig {
     /// Crontab line.
     pub schedule: Crontab,
@@ -271,6 +271,19 @@ impl Default for ScheduleConfig {
 impl Default for PruneConfig {
     fn default() -> Self {
         PruneConfig { enabled: true, grace: defaults::prune_grace() }
+    }
+}
+
+impl Default for DrillConfig {
+    fn default() -> Self {
+        DrillConfig {
+            schedule: "30 4 * * *".to_owned().try_into().expect("it is a crontab line"),
+            server_binary: None,
+            api_server_binary: None,
+            encryption_config: None,
+            directory: PathBuf::new(),
+            timeout: defaults::drill(),
+        }
     }
 }
 

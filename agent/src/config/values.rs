@@ -4,8 +4,10 @@
 use holdfast_policies::schedule::{Schedule, ScheduleError};
 use holdfast_policies::zone::Zone;
 use holdfast_vault::keys::{Recipient, RecoveryTextError};
-use serde::de::Error;
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
+use std::marker::PhantomData;
 use std::net::{Ipv4Addr, SocketAddr};
 
 /// A valid crontab line.
@@ -61,6 +63,47 @@ where
     T: Default + Deserialize<'de>,
 {
     Option::deserialize(from).map(Option::unwrap_or_default)
+}
+
+/// A section that is left out, and on by default.
+#[expect(clippy::unnecessary_wraps, reason = "it is the default of an optional field")]
+pub(super) fn switched_on<T: Default>() -> Option<T> {
+    Some(T::default())
+}
+
+/// A section, or a switch in its place.
+pub(super) fn unless_off<'de, D, T>(from: D) -> Result<Option<T>, D::Error>
+where
+    D: Deserializer<'de>,
+    T: Default + Deserialize<'de>,
+{
+    from.deserialize_any(SectionOrSwitch(PhantomData))
+}
+
+struct SectionOrSwitch<T>(PhantomData<T>);
+
+impl<'de, T: Default + Deserialize<'de>> Visitor<'de> for SectionOrSwitch<T> {
+    type Value = Option<T>;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("fields, or false")
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<Option<T>, E> {
+        self.visit_bool(true)
+    }
+
+    fn visit_bool<E: Error>(self, is_on: bool) -> Result<Option<T>, E> {
+        Ok(is_on.then(T::default))
+    }
+
+    fn visit_str<E: Error>(self, word: &str) -> Result<Option<T>, E> {
+        self.visit_bool(switched(word).map_err(E::custom)?)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, fields: A) -> Result<Option<T>, A::Error> {
+        T::deserialize(MapAccessDeserializer::new(fields)).map(Some)
+    }
 }
 
 /// An address to listen on, also in the form that Prometheus' programs accept (`:9979`: every

@@ -113,6 +113,8 @@ pub fn on_this_machine(config: &Config) -> Vec<Finding> {
     findings.extend(config.wanted_files().map(|wanted| node_files(&wanted)));
     findings.extend(shared_key_file(config));
     findings.extend(missing_paths(config));
+    let ambiguous = config.ambiguous.iter();
+    findings.extend(ambiguous.map(|it| Finding::fail(it.field, &it.reason, "correct the unit")));
     if let Ok(Some(server)) = config.server_binary() {
         findings.push(program("run.serverBinary", &server, "install it, or remove the field"));
     }
@@ -461,7 +463,7 @@ async fn store(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Findin
     findings
 }
 
-/// A shorter window cannot be taken back, and `12m` may be meant as months.
+/// A shorter window cannot be taken back.
 async fn shorter_window(config: &Config, vault: &Vault) -> Option<Finding> {
     let recorded_ms = vault.head().revision_log.as_ref()?.window_ms;
     let nodes = nodes::read(vault.access(), vault.access().clock().now_ms()).await.ok()?;
@@ -472,7 +474,7 @@ async fn shorter_window(config: &Config, vault: &Vault) -> Option<Finding> {
     Some(Finding::warn(
         "revisionLog.window",
         format!("the next prune shortens the vault's window from {recorded} to {own}"),
-        "older revisions then expire for good; check the unit, since `m` means minutes",
+        "older revisions then expire for good",
     ))
 }
 

@@ -12,6 +12,7 @@ use crate::etcd::survey;
 use crate::report::hooks;
 use crate::report::http::{self, ListenError};
 use crate::report::metrics::Metrics;
+use crate::report::outage::set_outage;
 use crate::report::shared::{Shared, StateGuard};
 use crate::report::state::{AgentState, Lock, RunHistory, StateError};
 use crate::report::status::{self, Plan};
@@ -177,6 +178,7 @@ impl Started {
         let (metrics, registry) = Metrics::new();
         let (context, guard, state) =
             prepare(config.clone(), lock.clone(), parts.connect_kms.clone(), metrics)?;
+        set_outage(&context.shared, "configuration", config.prune_obstacle());
         let cycle = Cycle::new(Settings::of(config, &context.machine), state.run_history());
         let daemon = Daemon::new(context, parts.drill.clone(), parts.reload.clone(), cycle, guard);
         let mut serving = None;
@@ -423,7 +425,7 @@ fn prepare(
     if let Some(failure) = state.drill_failure.take_if(|_| config.drill.is_none()) {
         tracing::warn!(
             %failure,
-            "No drill is configured; the failure of the last one no longer counts."
+            "Drills are switched off; the failure of the last one no longer counts."
         );
     }
     if !config.prune.enabled {

@@ -18,6 +18,10 @@ use tokio::time::Instant;
 
 /// An object with this many bytes of records is sealed early.
 const OBJECT_BYTES: u64 = 4 << 20;
+/// Stands in for the TTL of a lease about which etcd gave no answer. Its client may live, and must
+/// get the time to renew it after a restore.
+const UNANSWERED_TTL_SECONDS: i64 = 3600;
+
 /// Above this number, leases are asked for again instead of being remembered.
 const KNOWN_LEASES: usize = 200_000;
 
@@ -188,10 +192,10 @@ impl<'a> Recorder<'a> {
         let (through, Log { context, access, spool, .. }) = (self.through(), self.log);
         self.object.served_revision = self.object.served_revision.max(through);
         let known = |(id, revision): (&i64, &i64)| {
-            Some(LogLease {
-                revision: *revision,
-                ..*self.leases.get(id).filter(|lease| lease.ttl_seconds > 0)?
-            })
+            let unanswered =
+                LogLease { id: *id, ttl_seconds: UNANSWERED_TTL_SECONDS, ..LogLease::default() };
+            let lease = self.leases.get(id).copied().unwrap_or(unanswered);
+            (lease.ttl_seconds > 0).then_some(LogLease { revision: *revision, ..lease })
         };
         let used_leases =
             self.used_leases.iter().chain(&self.reused_leases).filter_map(known).collect();

@@ -2,7 +2,7 @@
 //! cluster has its own.
 //!
 //! Only that tells a restored cluster from a rehearsal or an old node. A cluster without a log
-//! cannot show that it lives, so a newcomer may get in; one that has run all the time then wins the
+//! shows fewer signs of life, so a newcomer may get in; one that has run all the time then wins the
 //! vault back. A refusal is kept in the agent's state, and no silence of the writer ends it.
 
 use super::election::{ASK_EVERY, Lease, Renewals};

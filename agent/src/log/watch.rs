@@ -357,7 +357,7 @@ impl Recorder<'_> {
         let used = events.map(|event| stored(event).lease);
         let new = used.clone().filter(|id| has_deletion || !self.current_leases.contains(id));
         let ids = new.chain(earlier.into_iter().flatten());
-        // At once, because a lease may end soon. Without an answer a restore creates the lease.
+        // At once, because a lease may end soon.
         let learned = timeout(MAX_DELAY, leases::learn(member, &mut self.leases, ids)).await;
         session.lacks_leases = !matches!(learned, Ok(Ok(())));
         if used.filter_map(|id| self.leases.get(&id)).any(|lease| lease.ttl_seconds <= 0) {

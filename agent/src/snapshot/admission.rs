@@ -27,20 +27,29 @@ impl Round<'_> {
     pub(super) async fn succeed(
         &self,
         vault: &mut Vault,
-        status: &MemberStatus,
+        (status, taken): (&MemberStatus, Option<&MemberSnapshot>),
         reason: &str,
     ) -> Result<bool, RoundError> {
         self.check_claim(vault, status, reason)?;
         let (head, refused) =
             (vault.head().lineage.clone().unwrap_or_default(), mark(vault, status));
-        let has_log = self.config.revision_log.is_some();
+        let has_log = self.config.revision_log.is_some() && !vault.head().log_epochs().is_empty();
         let rule = rival::rule(&self.state, &refused, &head, vault.head().epoch, has_log);
         let rule = match rule {
             _ if self.takes_over => Rule::Confirm,
             Rule::UnlessAdvancing if self.is_fed_by_outvoted(vault, status).await? => Rule::Begin,
             rule => rule,
         };
-        match rival::evidence_against_successor(self.context, vault, rule).await? {
+        let is_newcomer = matches!(rule, Rule::Begin | Rule::UnlessAdvancing)
+            && !refused.is_cluster_of(self.state.followed.as_ref());
+        let mut evidence = None;
+        if let Some(taken) = taken.filter(|_| is_newcomer) {
+            evidence = self.sign_of_predecessor(vault, taken).await?;
+        }
+        if evidence.is_none() {
+            evidence = rival::evidence_against_successor(self.context, vault, rule).await?;
+        }
+        match evidence {
             Some(evidence) => {
                 Err(RoundError::StillWritten { evidence, reason: reason.into(), refused })
             }

@@ -158,8 +158,8 @@ impl Round<'_> {
         let doubts = self.check_doubts(vault, taken, end, alarms).await?;
         let differs =
             doubts.as_ref().and_then(|found| found.evidence.difference.clone()).or(differs);
-        let is_chosen =
-            self.takes_over && self.state.was_refused(&mark(vault, &taken.choice.status));
+        let status = &taken.choice.status;
+        let is_chosen = self.takes_over && self.state.was_refused(&mark(vault, status));
         let differs = differs.or(is_chosen.then(|| "it was refused before".to_owned()));
         let options =
             &SnapshotOptions { left_log: options.left_log.clone().or(differs), ..options.clone() };
@@ -181,8 +181,7 @@ impl Round<'_> {
             };
             let checked = found.check(vault, taken, (fork, reason)).await;
             if let Err(RoundError::Empty { .. } | RoundError::Unrelated { .. }) = checked {
-                self.context.shared.lock().state.unrelated =
-                    Some(mark(vault, &taken.choice.status));
+                self.context.shared.lock().state.unrelated = Some(mark(vault, status));
             }
             reason = checked?;
         }
@@ -193,7 +192,7 @@ impl Round<'_> {
             return Ok(Outcome::Late { reason });
         }
         self.check_silent_voters(vault, taken).await?;
-        let is_confirmed = self.succeed(vault, &taken.choice.status, &reason).await?;
+        let is_confirmed = self.succeed(vault, (status, Some(taken)), &reason).await?;
         vault.refresh().await?;
         if vault.head().lineage != before {
             let reason = "another writer began a new timeline during this backup".to_owned();

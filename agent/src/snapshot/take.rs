@@ -61,6 +61,15 @@ pub(super) enum Content {
 }
 
 impl Content {
+    /// The member's buckets other than `key`, if it has sent them.
+    pub(super) fn small_buckets(&self) -> Option<&holdfast_core::buckets::SmallBuckets> {
+        match self {
+            Content::Whole(spooled) => Some(&spooled.scan.small),
+            Content::Changes(changed) => Some(&changed.answered.answer.small),
+            Content::Log(_) => None,
+        }
+    }
+
     /// The source that the vault reads.
     pub(super) fn source(&self) -> Box<dyn Source> {
         match self {

@@ -29,10 +29,6 @@ use tokio::time::Instant;
 /// Commits of other processes are copied after this time at the latest.
 const COPY_EVERY: Duration = Duration::from_secs(900);
 
-/// The content of the object that keeps commands from committing to a replica.
-const MARKER: &str =
-    "An agent copies its vault to this replica: docs/reference/stores.md, Replicas.\n";
-
 #[derive(Debug, thiserror::Error)]
 enum ReplicaError {
     #[error(transparent)]
@@ -236,10 +232,7 @@ impl Replica<'_> {
         {
             tracing::warn!(%error, "Cannot copy the policies of the nodes to the replica.");
         }
-        let marker = vault.access().names().replica();
-        if !store.exists(&marker).await? {
-            store.put(&marker, MARKER.into()).await?;
-        }
+        vault.mark_replica(&store).await?;
         tracing::info!(
             replica = store.address(),
             commit = vault.head().number,

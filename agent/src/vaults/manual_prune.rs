@@ -48,11 +48,14 @@ pub enum Refusal {
     #[error("these options keep no snapshot; give at least one --keep option a count above 0")]
     KeepsNothing,
     /// No configuration could have this window.
-    #[error("--keep-log must be 1m to 400d, like revisionLog.window")]
+    #[error("--keep-log must be 1min to 400d, like revisionLog.window")]
     Window,
     /// The record of a present node cannot be read.
     #[error("{0}; or say what to keep, with the --keep options and --keep-log")]
     UnknownPolicy(String),
+    /// A setting of this machine's configuration has two readings.
+    #[error("{0}")]
+    Ambiguous(String),
     /// The head's rules apply, but cannot be used here.
     #[error("{UNUSABLE_POLICY}")]
     UnusablePolicy,
@@ -95,6 +98,9 @@ impl Choice {
         request: &Request,
         config: Option<&Config>,
     ) -> Result<Choice, Refusal> {
+        if let Some(obstacle) = config.and_then(Config::prune_obstacle) {
+            return Err(Refusal::Ambiguous(obstacle));
+        }
         let has_window = request.log_window.is_some() || head.revision_log.is_none();
         if let Some(doubt) = nodes.doubt().filter(|_| request.retention.is_none() || !has_window) {
             return Err(Refusal::UnknownPolicy(doubt));
@@ -110,6 +116,7 @@ impl Choice {
             if all.retention.is_empty() {
                 all.retention.push((AgentPolicy::default().zone, rules.clone()));
             }
+            all.spared_below = 0;
             all.retention.iter_mut().for_each(|(_, stated)| *stated = rules.clone());
         }
         let settings = nodes.present.iter().map(|node| &node.settings);
@@ -155,6 +162,7 @@ impl Choice {
             intervals: first.into_iter().chain([self.policy.interval()]).chain(others).collect(),
             window_ms: Some(stronger.window_ms.or(window_ms).unwrap_or(0)),
             forgotten: history.forgotten,
+            spared_below: self.all.spared_below,
             keeps_commits: !stronger.texts().is_empty(),
             doubts_floor: true,
         };
@@ -164,6 +172,7 @@ impl Choice {
             grace: Grace { configured: request.grace.unwrap_or(grace), ..Grace::default() },
             orphans: request.orphans,
             log_window_ms: window_ms.filter(|_| stronger.window_ms.is_none()),
+            trusts_clock: request.log_window.is_some(),
             precautions,
             ..PruneOptions::new(self.policy.retention.clone())
         };

@@ -70,6 +70,8 @@ impl Site {
         );
         let mut config = Config::parse(&text, &self.path("agent.yaml")).unwrap();
         config.schedule.rounds = "@yearly".to_owned().try_into().unwrap();
+        config.revision_log.take_if(|_| !more.contains("revisionLog"));
+        config.drill.take_if(|_| !more.contains("drill:"));
         config
     }
 }

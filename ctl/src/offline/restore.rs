@@ -242,7 +242,7 @@ impl Restore<'_> {
         let source = read_small(&self.db).map_err(|why| wrong(why.to_string()))?;
         let target = version_of(&source).check_target().map_err(|why| wrong(why.to_string()))?;
         let bump = if self.bump > 0 { Some(self.bump_from(&source)?) } else { None };
-        let plan = RebuildPlan { founding: &self.founding, target, bump, made_up_leases: &[] };
+        let plan = RebuildPlan { founding: &self.founding, target, bump };
         rebuild(&source, &plan).map_err(|why| wrong(why.to_string()))
     }
 

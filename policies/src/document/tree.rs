@@ -202,6 +202,36 @@ impl<'de> Visitor<'de> for Build<'_> {
     }
 }
 
+/// Reads the single value of a mapping's field as it is written.
+pub(super) struct Spelling<'n>(pub(super) &'n str);
+
+impl<'de> DeserializeSeed<'de> for Spelling<'_> {
+    type Value = Option<Zeroizing<String>>;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
+        deserializer.deserialize_map(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Spelling<'_> {
+    type Value = Option<Zeroizing<String>>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a mapping")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Self::Value, A::Error> {
+        let mut found = None;
+        while let Some(key) = entries.next_key::<String>()? {
+            match key == self.0 {
+                true => found = Some(Zeroizing::new(entries.next_value()?)),
+                false => drop(entries.next_value::<IgnoredAny>()?),
+            }
+        }
+        Ok(found)
+    }
+}
+
 /// Descends to a node and fails there, so that the parser's error has its position.
 pub(super) struct Locate<'s>(pub(super) &'s [Step]);
 

@@ -190,6 +190,10 @@ kinds! {
     OldWal => LOSS,
     /// A snapshot file has no checksum, and a write-ahead log beside it may have later writes.
     WalBesideFile => DOUBT,
+    /// The member would begin a second cluster at the addresses of one that serves.
+    SecondCluster => LOSS,
+    /// Another recorded member runs, and cannot be asked whether it has a leader.
+    ClusterMayServe => DOUBT,
     /// The new data directory has not got the owner or the SELinux label of the old one.
     OwnerNotSet => UNFINISHED,
     /// The restored member may not start as it is configured.
@@ -221,8 +225,8 @@ kinds! {
     OtherMembers => UNFINISHED,
     /// Another node has yet to be recovered.
     FurtherNode => note("this node has what was asked for, and each node has a run of its own"),
-    /// A new cluster goes on with the revisions after the restored one.
-    RevisionNotRaised => note("the data is what was asked for; only a running watch can tell"),
+    /// An undo has put back data whose revision cannot be raised, so clients must be restarted.
+    RevisionNotRaised => UNFINISHED,
     /// Users and passwords go back with the data.
     OldPasswords => note("they are part of the state that was asked for"),
     /// The members of `run` have begun a cluster in spite of a doubt about its data.
@@ -274,8 +278,6 @@ kinds! {
     SettingAdvice => note("backups work with it, and the operator has chosen it"),
     /// The recovery sheet names an address that the vault has left.
     SheetNotRenewed => UNFINISHED,
-    /// Earlier backups of this user went to a vault that is no longer at its address.
-    VaultReplaced => note("--init asks for a new vault, and without it the backup fails"),
     /// The bucket hides a deleted vault where the new one would be.
     VaultHidden => DOUBT,
     /// Objects of the vault or its copy are damaged, so the work on them is left undone.

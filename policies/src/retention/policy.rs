@@ -1,8 +1,8 @@
 //! The retention policy, as written in a configuration file.
 //!
-//! In a configured policy, omitted counts are zero, but `lineages` keeps its default, since it
-//! protects against mistakes. Without a configured policy, [`RetentionPolicy::default`] applies. A
-//! policy that keeps nothing beyond the protected snapshots is refused.
+//! In a configured policy, omitted counts are zero, but `last` and `lineages` keep their defaults,
+//! since they protect against mistakes. Without a configured policy, [`RetentionPolicy::default`]
+//! applies. A policy that states no rule is refused.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -31,7 +31,7 @@ pub struct RetentionPolicy {
     pub lineages: Duration,
 }
 
-/// How many of the newest snapshots the default policy keeps, whatever hour they are from. So a
+/// How many of the newest snapshots a policy keeps by default, whatever hour they are from. So a
 /// backup from before an accident is not replaced by the backups after it. With hourly rounds,
 /// `hourly` keeps the same 24, so this adds nothing to a vault that only an agent writes to.
 pub const RECENT: u32 = 24;
@@ -67,14 +67,6 @@ impl Default for RetentionPolicy {
     }
 }
 
-impl RetentionPolicy {
-    /// Whether a snapshot can be forgotten right after the next one, because both are from the same
-    /// hour, day or month. The author of the policy should get a warning.
-    pub fn replaces_recent(&self) -> bool {
-        self.last < 2 && self.within.is_none()
-    }
-}
-
 impl fmt::Display for RetentionPolicy {
     /// Prints for example `the newest 24, 24 hourly, 7 daily`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -99,8 +91,8 @@ impl fmt::Display for RetentionPolicy {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Written {
-    #[serde(default, skip_serializing_if = "is_zero")]
-    last: u32,
+    #[serde(default)]
+    last: Option<u32>,
     #[serde(default, with = "crate::duration::option", skip_serializing_if = "Option::is_none")]
     within: Option<Duration>,
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -128,10 +120,11 @@ impl TryFrom<Written> for RetentionPolicy {
         let Written { last, within, hourly, daily, weekly, monthly, yearly, lineages } = written;
         let lineages = lineages.unwrap_or(LINEAGES);
         let within = within.filter(|duration| !duration.is_zero());
-        let counts = [last, hourly, daily, weekly, monthly, yearly];
+        let counts = [last.unwrap_or(0), hourly, daily, weekly, monthly, yearly];
         if within.is_none() && counts.iter().all(is_zero) {
             return Err(PolicyError::KeepsNothing);
         }
+        let last = last.unwrap_or(RECENT);
         Ok(RetentionPolicy { last, within, hourly, daily, weekly, monthly, yearly, lineages })
     }
 }
@@ -141,7 +134,7 @@ impl From<RetentionPolicy> for Written {
         let RetentionPolicy { last, within, hourly, daily, weekly, monthly, yearly, lineages } =
             policy;
         let lineages = Some(lineages).filter(|lineages| *lineages != LINEAGES);
-        Written { last, within, hourly, daily, weekly, monthly, yearly, lineages }
+        Written { last: Some(last), within, hourly, daily, weekly, monthly, yearly, lineages }
     }
 }
 
@@ -174,10 +167,9 @@ mod tests {
     fn policy_is_printed_in_words() {
         let text = "the newest 24, 24 hourly, 7 daily, 5 weekly, 12 monthly";
         assert_eq!(RetentionPolicy::default().to_string(), text);
-        assert!(!RetentionPolicy::default().replaces_recent());
         let policy = read(r#"{"within": "36h", "yearly": 2}"#).unwrap();
-        assert_eq!(policy.to_string(), "all of the last 1d12h, 2 yearly");
-        assert!(read(r#"{"daily": 30}"#).unwrap().replaces_recent());
+        assert_eq!(policy.to_string(), "the newest 24, all of the last 1d12h, 2 yearly");
+        assert_eq!(read(r#"{"daily": 30, "last": 0}"#).unwrap().to_string(), "30 daily");
     }
 
     #[test]

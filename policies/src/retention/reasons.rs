@@ -71,6 +71,8 @@ pub enum KeepReason {
     BeforeBackdated,
     /// A policy that the agent has recorded earlier keeps it.
     EarlierPolicy,
+    /// It is from before a default policy that nobody has chosen.
+    BeforeDefault,
     /// No snapshot is restorable.
     NoneRestorable,
     /// It is damaged, and would be kept for this reason if it were whole.
@@ -230,6 +232,9 @@ impl fmt::Display for KeepReason {
                 write!(f, "only later snapshots that claim an earlier time would replace it")
             }
             KeepReason::EarlierPolicy => write!(f, "an earlier policy of the agent keeps it"),
+            KeepReason::BeforeDefault => {
+                write!(f, "older than the default policy; state `retention` to remove it")
+            }
             KeepReason::LastRestorable => write!(f, "last restorable"),
             KeepReason::Proven { level } => write!(
                 f,

@@ -4,14 +4,15 @@
 //! Members, versions, compaction marks and alarms are copied unchanged; `etcdutl` adapts them. The
 //! database is defragmented, so the file differs from the source's, but the records are equal.
 //!
-//! The file gets its name only when it is complete and durable. An existing file is never replaced.
-//! Its mode is 0600, because it contains the cluster's secrets. A stream (standard output, a pipe)
-//! starts only when the snapshot is complete; until then it is in an unnamed file.
+//! The file has no name until it is complete and durable, so no end of the process leaves a part of
+//! it behind. An existing file is never replaced. Its mode is 0600, because it contains the
+//! cluster's secrets. A stream (standard output, a pipe) starts only when the snapshot is complete.
 
 use aws_lc_rs::digest::{Context, SHA256};
-use std::fs;
+use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::FileTypeExt;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use holdfast_bolt::{
@@ -22,13 +23,15 @@ use holdfast_core::meta::{CompactionMarks, SCHEDULED_COMPACT_REV};
 use holdfast_core::record::Record;
 use holdfast_core::revision::{BucketKey, Revision};
 use holdfast_vault::format::hex;
+use rustix::fs::{AtFlags, CWD};
 
+use crate::database::leases::MissingLeases;
 use crate::database::rebuild::{Counts, RebuildError, RecordSink, SourceRecord};
 use crate::support::text;
 
 const READ_BYTES: usize = 1 << 20;
 
-/// An export in progress. Dropping it removes the unfinished file.
+/// An export in progress.
 #[derive(Debug)]
 pub struct Export {
     builder: Option<Builder<FileDisk>>,
@@ -37,7 +40,9 @@ pub struct Export {
     trim_to: Option<i64>,
     bump_to: Option<i64>,
     to: PathBuf,
-    partial: PathBuf,
+    /// `None`: the leases stay as they are.
+    leases: Option<MissingLeases>,
+    file: File,
 }
 
 /// A finished export.
@@ -53,7 +58,7 @@ pub struct Exported {
     pub counts: Counts,
 }
 
-/// An export that failed; its unfinished file is removed.
+/// An export that failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
     /// The file exists.
@@ -92,8 +97,7 @@ impl std::fmt::Display for Exported {
 }
 
 impl Export {
-    /// Begins the file `to`, which must not exist. Until it is finished, it has another name in the
-    /// same directory.
+    /// Begins the file `to`, which must not exist.
     ///
     /// # Errors
     /// See [`ExportError`].
@@ -105,12 +109,10 @@ impl Export {
         if fs::symlink_metadata(to).is_ok() {
             return Err(ExportError::Exists(to.to_owned()));
         }
-        let mut partial = to.as_os_str().to_owned();
-        partial.push(format!(".partial-{}", std::process::id()));
-        Export::begin_at(to.to_owned(), PathBuf::from(partial), small, trim_to)
+        Export::begin_at(to.to_owned(), folder_of(to), small, trim_to)
     }
 
-    /// Begins a snapshot for a stream, in a file in `folder` whose name is removed at once.
+    /// Begins a snapshot for a stream, in a file in `folder`.
     ///
     /// # Errors
     /// See [`ExportError`].
@@ -119,16 +121,12 @@ impl Export {
         small: SmallBuckets,
         trim_to: Option<i64>,
     ) -> Result<Export, ExportError> {
-        let name = tempfile::Builder::new().prefix("holdfast-export-").tempdir_in(folder);
-        let place = |source| ExportError::Path { path: folder.to_owned(), source };
-        let nameless = name.map_err(place)?;
-        let partial = nameless.path().join("db");
-        Export::begin_at(PathBuf::from("-"), partial, small, trim_to)
+        Export::begin_at(PathBuf::from("-"), folder, small, trim_to)
     }
 
     fn begin_at(
         to: PathBuf,
-        partial: PathBuf,
+        folder: &Path,
         small: SmallBuckets,
         trim_to: Option<i64>,
     ) -> Result<Export, ExportError> {
@@ -136,7 +134,11 @@ impl Export {
         if let Some(trim_to) = trim_to.filter(|trim_to| *trim_to < compacted) {
             return Err(RebuildError::TrimBelowCompaction { trim_to, compacted }.into());
         }
-        let disk = FileDisk::create_new(&partial)?;
+        let unusable = |source| ExportError::Path { path: folder.to_owned(), source };
+        let file = tempfile::tempfile_in(folder).map_err(unusable)?;
+        file.set_permissions(fs::Permissions::from_mode(0o600)).map_err(unusable)?;
+        let name = folder.join(to.file_name().unwrap_or_default());
+        let disk = FileDisk::of_file(file.try_clone().map_err(unusable)?, &name)?;
         let mut builder =
             Builder::new(disk, BuildOptions::default()).map_err(RebuildError::from)?;
         builder.begin_bucket(KEY).map_err(RebuildError::from)?;
@@ -147,14 +149,15 @@ impl Export {
             trim_to,
             bump_to: None,
             to,
-            partial,
+            leases: None,
+            file,
         })
     }
 
-    /// Makes it raise the revision at the end, as a restore does.
+    /// Makes it create the missing leases and raise the revision, as a restore does.
     #[must_use]
-    pub fn raised_to(mut self, bump_to: Option<i64>) -> Export {
-        self.bump_to = bump_to;
+    pub fn for_new_cluster(mut self, bump_to: Option<i64>) -> Export {
+        (self.leases, self.bump_to) = (Some(MissingLeases::of(&self.small)), bump_to);
         self
     }
 
@@ -170,11 +173,8 @@ impl Export {
         disk.sync_all()?;
         drop(disk);
         let path_error = |source| ExportError::Path { path: self.to.clone(), source };
-        // A hard link fails if the name was taken meanwhile. A rename would replace that file.
-        fs::hard_link(&self.partial, &self.to).map_err(path_error)?;
-        fs::remove_file(&self.partial).map_err(path_error)?;
-        let parent = self.to.parent().filter(|parent| !parent.as_os_str().is_empty());
-        sync_directory(parent.unwrap_or(Path::new(".")))?;
+        give_name(&self.file, &self.to).map_err(path_error)?;
+        sync_directory(folder_of(&self.to))?;
         let (path, counts, sha256) = (self.to.clone(), self.counts, hex(&digest));
         Ok(Exported { path, size_bytes: size + digest.len() as u64, sha256, counts })
     }
@@ -208,9 +208,29 @@ impl Export {
             self.small.put(META, SCHEDULED_COMPACT_REV, raised.encode());
         }
         builder.end_bucket().map_err(RebuildError::from)?;
+        if let Some(leases) = &self.leases {
+            leases.create_in(&mut self.small);
+        }
         self.small.write(&mut builder).map_err(RebuildError::from)?;
         Ok(builder.finish().map_err(RebuildError::from)?.0)
     }
+}
+
+fn folder_of(file: &Path) -> &Path {
+    file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Names a finished file, unless the name was taken meanwhile. Some file systems, such as NFS,
+/// cannot link a file that has no name, so they get a copy.
+fn give_name(mut file: &File, to: &Path) -> io::Result<()> {
+    let own = format!("/proc/self/fd/{}", file.as_raw_fd());
+    if rustix::fs::linkat(CWD, own, CWD, to, AtFlags::SYMLINK_FOLLOW).is_ok() {
+        return file.sync_all();
+    }
+    let mut copy = tempfile::NamedTempFile::new_in(folder_of(to))?;
+    io::copy(&mut file, copy.as_file_mut())?;
+    copy.as_file().sync_all()?;
+    Ok(copy.persist_noclobber(to).map(drop)?)
 }
 
 fn stream_error(source: io::Error) -> ExportError {
@@ -224,6 +244,9 @@ impl RecordSink for Export {
         let builder = self.builder.as_mut().expect("it is taken only by finish");
         builder.push(&raw_key, record.value)?;
         self.counts.note(record, &content);
+        if let Some(leases) = &mut self.leases {
+            leases.observe(record.tombstone, &content);
+        }
         Ok(())
     }
 }
@@ -273,13 +296,6 @@ impl Destination {
     }
 }
 
-impl Drop for Export {
-    fn drop(&mut self) {
-        // After `finish` the file does not exist.
-        let _ = fs::remove_file(&self.partial);
-    }
-}
-
 /// Computes the digest of a file and copies the file to `out`.
 fn digest_of(disk: &FileDisk, size: u64, out: &mut dyn Write) -> Result<[u8; 32], ExportError> {
     assert!(
@@ -305,6 +321,30 @@ fn digest_of(disk: &FileDisk, size: u64, out: &mut dyn Write) -> Result<[u8; 32]
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_export_has_no_name_until_it_is_whole() {
+        let folder = tempfile::tempdir().unwrap();
+        let (to, names) = (folder.path().join("db"), || fs::read_dir(&folder).unwrap().count());
+        let [first, second] = [(); 2].map(|()| Export::begin(&to, SmallBuckets::empty(), None));
+        assert_eq!(names(), 0);
+        let size_bytes = first.unwrap().finish().unwrap().size_bytes;
+        assert!(second.unwrap().finish().is_err(), "the name was taken meanwhile");
+        let written = to.metadata().unwrap();
+        assert_eq!(
+            (names(), written.len(), written.permissions().mode()),
+            (1, size_bytes, 0o100_600)
+        );
+
+        // As on a file system that has had to name the file for a moment.
+        let (mut named, copy) =
+            (tempfile::NamedTempFile::new().unwrap(), to.with_extension("copy"));
+        named.write_all(b"data").unwrap();
+        let unlinked = named.reopen().unwrap();
+        drop(named);
+        give_name(&unlinked, &copy).unwrap();
+        assert_eq!((names(), fs::read(&copy).unwrap()), (2, b"data".to_vec()));
+    }
 
     #[test]
     fn export_writes_to_pipes_and_never_replaces_files() {

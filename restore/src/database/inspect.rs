@@ -6,8 +6,12 @@
 use std::path::{Path, PathBuf};
 
 use holdfast_bolt::{Db, MapError, MappedFile, PageSource, ReadError};
-use holdfast_core::database::{DatabaseError, DatabaseRecords};
+use holdfast_core::buckets::KEY;
+use holdfast_core::database::{DatabaseError, DatabaseRecords, read_small};
+use holdfast_core::datadir;
 use holdfast_core::hashkv::{self, HashScope};
+use holdfast_core::meta::CompactionMarks;
+use holdfast_core::record::Record;
 use holdfast_core::schema::{Findings, Severity, check_schema};
 
 /// A database that cannot be opened.
@@ -36,6 +40,19 @@ pub enum OpenError {
 pub fn open_database(path: &Path) -> Result<Db<MappedFile>, OpenError> {
     let file = MappedFile::open(path)?;
     Db::open(file).map_err(|source| OpenError::Read { path: path.to_owned(), source })
+}
+
+/// The revision of the stopped member's database in a data directory; 0 if there is none, or it is
+/// damaged or in use.
+pub(crate) fn stored_revision(data_dir: &Path) -> i64 {
+    let read = || {
+        let db = open_database(&datadir::db_path(data_dir)).ok()?;
+        let mut records = db.bucket(KEY).ok()??.cursor();
+        let last = records.last().ok()?.and_then(|last| Record::parse(last.key, last.value).ok());
+        let marks = read_small(&db).ok().and_then(|small| CompactionMarks::read(&small).ok());
+        Some(marks.unwrap_or_default().logical_revision(last.map(|last| last.at.revision.main)))
+    };
+    read().unwrap_or(0)
 }
 
 /// Checks a whole database. Returns faults, warnings and notes.

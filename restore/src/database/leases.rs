@@ -1,5 +1,8 @@
-//! Finds the leases that live keys refer to and that are missing in the lease bucket. A restore
-//! creates them.
+//! Finds the leases that live keys refer to and that are missing in the lease bucket, and creates
+//! them. etcd would keep such keys for ever.
+//!
+//! A missing lease has ended: a later snapshot lacks it, or etcd no longer knew it when the agent
+//! asked. The revision log has an entry for each lease about which the agent got no answer.
 //!
 //! Only a key's newest record attaches it to a lease. So a key leaves the list when a later record
 //! refers to a known lease or to none, or deletes the key. No needed lease is missed. Memory is
@@ -8,8 +11,11 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use holdfast_core::buckets::{LEASE, SmallBuckets};
+use holdfast_core::buckets::{LEASE, Lease, SmallBuckets};
 use holdfast_core::record::KeyValue;
+
+/// The time to live of a lease that has ended, in seconds.
+pub(crate) const ENDED_TTL_SECONDS: i64 = 10;
 
 /// Limit for the keys that are kept, in bytes.
 const MAX_KEY_BYTES: usize = 64 << 20;
@@ -56,8 +62,18 @@ impl MissingLeases {
         }
     }
 
+    /// Adds the missing leases to `small`, and gives them.
+    pub(crate) fn create_in(&self, small: &mut SmallBuckets) -> Vec<Lease> {
+        let create = |id| {
+            let lease = Lease { id, ttl_seconds: ENDED_TTL_SECONDS, remaining_ttl_seconds: 0 };
+            small.put(LEASE, &Lease::bucket_key(id), lease.to_bytes());
+            lease
+        };
+        self.ids().into_iter().map(create).collect()
+    }
+
     /// The ids of the missing leases, ascending.
-    pub(crate) fn ids(&self) -> BTreeSet<i64> {
+    fn ids(&self) -> BTreeSet<i64> {
         self.orphans.values().chain(&self.spilled).copied().collect()
     }
 }
@@ -65,7 +81,6 @@ impl MissingLeases {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_core::buckets::Lease;
 
     fn leases() -> MissingLeases {
         let mut small = SmallBuckets::empty();

@@ -12,7 +12,7 @@
 use holdfast_bolt::{BuildError, BuildOptions, Builder, Disk, Summary};
 use holdfast_core::buckets::{self, Lease, SmallBuckets};
 use holdfast_core::membership::Founding;
-use holdfast_core::meta::{CompactionMarks, MetaError};
+use holdfast_core::meta::{CompactionMarks, MetaError, Restored};
 use holdfast_core::rebuilt::{self, Bump, Change, ChangeKind, RebuildPlan};
 use holdfast_core::record::{KeyValue, Record, RecordError};
 use holdfast_core::revision::{BucketKey, Revision};
@@ -21,9 +21,6 @@ use holdfast_policies::gaps::{GapFinder, MissingRevisions};
 
 use crate::database::leases::MissingLeases;
 use crate::database::sample::{Sampled, Sampler};
-
-/// Default time to live of created leases in seconds.
-pub const CREATED_TTL_SECONDS: i64 = 3600;
 
 /// One record of a snapshot. `value` is the KeyValue message as etcd stored it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,8 +55,8 @@ pub struct RebuildSpec {
     pub trim_to: Option<i64>,
     /// The revision to raise the store to; `None` keeps it.
     pub bump_to: Option<i64>,
-    /// Time to live of created leases in seconds.
-    pub made_up_ttl_seconds: i64,
+    /// The record of the restore, for later backups.
+    pub restored: Option<Restored>,
     /// Number of records to keep for a later comparison.
     pub sample: usize,
     /// Random seed of the sample.
@@ -78,7 +75,7 @@ impl RebuildSpec {
             target,
             trim_to: None,
             bump_to: None,
-            made_up_ttl_seconds: CREATED_TTL_SECONDS,
+            restored: None,
             sample: 0,
             sample_seed: 0,
             authentication_off: false,
@@ -221,23 +218,17 @@ impl<D: Disk> Rebuild<D> {
         let last = (self.counts.records > 0).then_some(self.counts.last_main);
         let revision = self.marks.logical_revision(last);
         let bump = self.bump(revision)?;
-        let created_leases: Vec<Lease> = self
-            .leases
-            .ids()
-            .into_iter()
-            .map(|id| Lease {
-                id,
-                ttl_seconds: self.spec.made_up_ttl_seconds,
-                remaining_ttl_seconds: 0,
-            })
-            .collect();
-        let plan = RebuildPlan {
-            founding: &self.spec.founding,
-            target: self.spec.target,
-            bump,
-            made_up_leases: &created_leases,
-        };
+        let plan = RebuildPlan { founding: &self.spec.founding, target: self.spec.target, bump };
         let mut rebuilt = rebuilt::rebuild(&self.source, &plan)?;
+        let created_leases = self.leases.create_in(&mut rebuilt.small);
+        rebuilt.changes.extend(created_leases.iter().map(|Lease { id, ttl_seconds, .. }| Change {
+            kind: ChangeKind::Added,
+            place: "lease".to_owned(),
+            what: format!("created lease {id:x}, which has ended, with a TTL of {ttl_seconds} s"),
+        }));
+        if let Some(restored) = self.spec.restored {
+            restored.write(&mut rebuilt.small);
+        }
         if let Some(record) = &rebuilt.bump_record {
             self.builder.push(&record.raw_key, b"")?;
         }

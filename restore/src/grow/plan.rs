@@ -12,7 +12,7 @@ use holdfast_policies::outcome::{Caveat, Kind};
 
 use super::GrowError;
 use crate::member::plan::joining_flags;
-use crate::node::start::{Start, TlsFiles, default_client_urls};
+use crate::node::start::{ClientTls, Start, TlsFiles, default_client_urls};
 use crate::support::shell::shell_line;
 
 /// Patch versions of etcd 3.5 that write a learner's promotion only into the v2 store
@@ -79,6 +79,9 @@ pub struct MemberStart {
     pub initial_cluster: String,
     /// `--quota-backend-bytes`, if the cluster's is not the default.
     pub quota_bytes: Option<i64>,
+    /// Whether the other members serve their clients with TLS.
+    #[serde(skip)]
+    pub client_tls: ClientTls,
 }
 
 impl GrowPlan {
@@ -140,7 +143,8 @@ impl MemberStart {
         let mut pairs: Vec<String> = others.flat_map(|it| entries(it, members)).collect();
         pairs.extend(member.peer_urls.iter().map(|url| format!("{}={url}", member.name)));
         let (member, id, initial_cluster) = (member.clone(), ids::hex(id), pairs.join(","));
-        MemberStart { member, id, initial_cluster, quota_bytes: None }
+        let client_tls = ClientTls::of_cluster(members.iter().flat_map(|it| &it.client_urls));
+        MemberStart { member, id, initial_cluster, quota_bytes: None, client_tls }
     }
 
     /// The flag for the quota, if one is needed.
@@ -171,7 +175,7 @@ impl MemberStart {
     /// URLs at which clients will reach it.
     pub fn client_urls(&self) -> Vec<String> {
         match &self.member.client_urls[..] {
-            [] => default_client_urls(&self.member.peer_urls),
+            [] => default_client_urls(&self.member.peer_urls, self.client_tls),
             urls => urls.to_vec(),
         }
     }
@@ -420,6 +424,18 @@ mod tests {
         let flags = "--initial-cluster=a=https://10.0.0.1:2380,b=https://10.0.0.2:2380 \
                      --initial-cluster-state=existing";
         assert!(instructions.contains(flags), "{instructions}");
+    }
+
+    #[test]
+    fn a_member_with_plain_peers_serves_clients_with_tls_if_its_cluster_does() {
+        let new = NewMember { peer_urls: vec!["http://b:2380".to_owned()], ..wanted(2, "b") };
+        for (of_cluster, own) in
+            [("https://a:1", "https://b:2379"), ("http://a:1", "http://b:2379")]
+        {
+            let old =
+                Member { client_urls: vec![of_cluster.into()], ..present_member(1, "a", false) };
+            assert_eq!(MemberStart::of(&new, 2, &[old]).client_urls(), [own]);
+        }
     }
 
     #[test]

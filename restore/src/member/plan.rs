@@ -4,7 +4,6 @@
 //! state of this host. The plan can be printed. [`super::restore`] carries out the plan and nothing
 //! else.
 
-mod bump;
 mod joining;
 mod print;
 
@@ -13,24 +12,30 @@ use std::path::PathBuf;
 use holdfast_core::disk::free_bytes;
 use holdfast_core::ids;
 use holdfast_core::membership::{Founding, InitialClusterError};
+use holdfast_core::meta::Restored;
 use holdfast_core::versions::{EtcdVersion, V3_4, VersionError};
 use holdfast_policies::outcome::Noted;
 use holdfast_vault::format::hex;
-use holdfast_vault::proto::{Facts, HighWater};
+use holdfast_vault::proto::Facts;
 use serde::Serialize;
 
+use crate::database::inspect::stored_revision;
+use crate::database::leases::ENDED_TTL_SECONDS;
 use crate::member::swap::Place;
 use crate::node::EtcdManifest;
-use crate::node::start::{Start, TlsFiles, default_client_urls};
+use crate::node::start::{ClientTls, Start, TlsFiles, default_client_urls};
 use crate::read::select::Selected;
 use crate::read::state::StateSize;
 use crate::support::text;
 
+pub use crate::database::bump::{
+    BUMP_MARGIN, BumpChoice, BumpDecision, BumpError, InvalidBump, Served,
+};
 pub use crate::node::quota::Quota;
 pub use crate::support::shell::shell_line;
-pub use bump::{BUMP_MARGIN, BumpChoice, BumpDecision, InvalidBump};
 pub use joining::Joining;
 pub(crate) use joining::joining_flags;
+pub(crate) use print::KEPT;
 
 const DISK_MAY_FILL: &str = "the disk may be too small; if it gets full, the restore stops and the \
     existing member stays unchanged";
@@ -63,9 +68,8 @@ pub struct RestoreRequest {
     /// Whether to compare HashKV of the restored database with the source's. The raised revision is
     /// not part of the comparison.
     pub prove_hash: bool,
-    /// Time to live of created leases in seconds; 0 for
-    /// [`crate::database::rebuild::CREATED_TTL_SECONDS`].
-    pub made_up_ttl_seconds: i64,
+    /// The vault's newest commit, if the new cluster is to remember when it was restored.
+    pub newest_commit: Option<u64>,
     /// The flags with which `vault export` gives the same state.
     pub export_flags: Vec<String>,
 }
@@ -77,6 +81,8 @@ pub struct Host {
     pub place: Place,
     /// Free space there in bytes; `None` if unknown.
     pub free_bytes: Option<u64>,
+    /// The revision of the member that is there now; 0: none, or unknown.
+    pub revision: i64,
     /// This machine's clock, milliseconds since 1970.
     pub now_ms: i64,
     /// A new random token.
@@ -92,8 +98,8 @@ pub struct PlannedSnapshot<'a> {
     pub selected: &'a Selected,
     /// Facts about the source.
     pub facts: &'a Facts,
-    /// The highest revision known to have been served.
-    pub high_water: HighWater,
+    /// What is known of the served revisions.
+    pub served: Served,
     /// The size of the selected state.
     pub size: StateSize,
 }
@@ -132,6 +138,9 @@ pub struct RestorePlan {
     pub prove_hash: bool,
     /// Time to live of created leases in seconds.
     pub made_up_ttl_seconds: i64,
+    /// What the new cluster remembers of its restore.
+    #[serde(skip)]
+    pub restored: Option<Restored>,
     /// About how large the database will be, in bytes.
     pub database_bytes: u64,
     /// The quota that it must fit into.
@@ -201,15 +210,8 @@ pub enum PlanError {
         found: String,
     },
     /// The bump does not give a valid higher revision.
-    #[error(
-        "--bump {by} does not raise revision {revision}: give a number of at least 1, or `none`"
-    )]
-    Bump {
-        /// The requested bump.
-        by: i64,
-        /// The restored revision.
-        revision: i64,
-    },
+    #[error(transparent)]
+    Bump(#[from] BumpError),
     /// There is not enough disk space.
     #[error(
         "not enough disk space: {data_dir} has {free} free, the restore needs about {need}; free some \
@@ -229,7 +231,7 @@ pub enum PlanError {
 }
 
 impl Host {
-    /// Reads the free disk space at `place` and creates a random token.
+    /// Reads the free disk space and the revision at `place`, and creates a random token.
     ///
     /// # Errors
     /// The system returns no random bytes.
@@ -239,7 +241,9 @@ impl Host {
         let directory =
             if place.data_dir.exists() { Some(&*place.data_dir) } else { place.data_dir.parent() };
         let free_bytes = directory.and_then(free_bytes);
-        Ok(Host { place, free_bytes, now_ms, random_token: format!("holdfast-{}", hex(&random)) })
+        let (revision, random_token) =
+            (stored_revision(&place.data_dir), format!("holdfast-{}", hex(&random)));
+        Ok(Host { place, free_bytes, revision, now_ms, random_token })
     }
 }
 
@@ -263,17 +267,13 @@ impl RestorePlan {
         request: &RestoreRequest,
         host: &Host,
     ) -> Result<RestorePlan, PlanError> {
-        let PlannedSnapshot { vault, selected, facts, high_water, size } = snapshot;
+        let PlannedSnapshot { vault, selected, facts, served, size } = snapshot;
         let target = target(request, facts)?;
         check_data_version(facts, target)?;
         let founding = founding(request, host)?;
         let revision = selected.revision(facts.revision);
-        let bump = BumpDecision::decide(
-            request.bump,
-            revision,
-            (high_water, host.now_ms),
-            facts.kubernetes,
-        )?;
+        let served = served.replacing(host.revision);
+        let bump = BumpDecision::decide(request.bump, revision, &served, host.now_ms)?;
         let (need_bytes, quota) = (need_bytes(size), Quota::of(request.manifest.as_ref(), facts));
         let place = host.place.clone();
         // The least space that is certainly needed. The plan shows `need_bytes`, an upper estimate.
@@ -282,12 +282,12 @@ impl RestorePlan {
             let (free, need) = (text::bytes(free), text::bytes(need_bytes));
             return Err(PlanError::Space { data_dir: place.data_dir, free, need });
         }
-        let member = PlannedMember::of(request, &founding);
+        let member = PlannedMember::of(request, &founding, facts);
         let command = start_command("etcd", &member, &place, &request.tls);
         let command = quota.add_to(&command, size.database_bytes);
         let mut notes = selected.notes.clone();
         notes.extend(request.tls.missing(&member.peer_urls, &member.client_urls));
-        notes.extend(print::notes(snapshot, &bump, revision, request));
+        notes.extend(print::notes(facts, request));
         if host.free_bytes.is_some_and(|free| free < need_bytes) {
             notes.push(DISK_MAY_FILL.to_owned());
         }
@@ -310,10 +310,12 @@ impl RestorePlan {
             place,
             moved_aside,
             prove_hash: request.prove_hash,
-            made_up_ttl_seconds: match request.made_up_ttl_seconds {
-                ttl if ttl > 0 => ttl,
-                _ => crate::database::rebuild::CREATED_TTL_SECONDS,
-            },
+            made_up_ttl_seconds: ENDED_TTL_SECONDS,
+            restored: request.newest_commit.map(|commit| Restored {
+                cluster_id: founding.cluster_id(),
+                commit,
+                time_ms: host.now_ms,
+            }),
             database_bytes: size.database_bytes,
             quota,
             need_bytes,
@@ -339,13 +341,14 @@ impl RestorePlan {
 }
 
 impl PlannedMember {
-    fn of(request: &RestoreRequest, founding: &Founding) -> PlannedMember {
+    fn of(request: &RestoreRequest, founding: &Founding, source: &Facts) -> PlannedMember {
+        let tls = ClientTls::of_cluster(source.members.iter().flat_map(|old| &old.client_urls));
         PlannedMember {
             name: request.name.clone(),
             id: ids::hex(founding.local().id),
             peer_urls: founding.local().peer_urls.clone(),
             client_urls: match &request.client_urls[..] {
-                [] => default_client_urls(&founding.local().peer_urls),
+                [] => default_client_urls(&founding.local().peer_urls, tls),
                 urls => urls.to_vec(),
             },
             cluster_id: ids::hex(founding.cluster_id()),

@@ -287,6 +287,13 @@ pub fn undo(place: &Place, ops: &mut dyn DirectoryOps, now_ms: i64) -> Result<Un
     Ok(Undone { restored_now_at: undone, put_back: done.aside.is_some() })
 }
 
+/// Takes the last swap out of the journal, so that no undo takes it back.
+pub(crate) fn forget_last(place: &Place, ops: &mut dyn DirectoryOps) -> Result<(), SwapError> {
+    let mut journal = Journal::read(&place.journal_path())?;
+    journal.done.pop();
+    journal.write(&place.journal_path(), ops)
+}
+
 /// The lock on a build directory, until it is dropped.
 #[derive(Debug)]
 struct BuildLock {

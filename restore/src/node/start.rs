@@ -118,13 +118,42 @@ impl Start<'_> {
     }
 }
 
-/// Default client URLs: the first peer URL with the port for clients.
-pub fn default_client_urls(peer_urls: &[String]) -> Vec<String> {
+/// What speaks for serving a new member's clients with TLS.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClientTls {
+    /// Nothing.
+    Unused,
+    /// The member's source or cluster has TLS.
+    Inherited,
+    /// The member was given a certificate for its clients.
+    Given,
+}
+
+impl ClientTls {
+    /// For a member of a cluster with these client URLs, or for a copy of it.
+    pub fn of_cluster<'a>(urls: impl IntoIterator<Item = &'a String>) -> ClientTls {
+        let has_tls = urls.into_iter().any(|url| url.starts_with("https://"));
+        if has_tls { ClientTls::Inherited } else { ClientTls::Unused }
+    }
+}
+
+/// The client URL of a member for which none is typed: its first peer URL with the port for
+/// clients. It opens nothing to the network that TLS has kept, or should keep, closed.
+pub fn default_client_urls(peer_urls: &[String], tls: ClientTls) -> Vec<String> {
     let url = peer_urls.iter().find_map(|url| {
         let (scheme, host, _) = parts(url)?;
-        Some(format!("{scheme}://{host}:{CLIENT_PORT}"))
+        let needs_tls = tls == ClientTls::Given || tls == ClientTls::Inherited && !is_loopback(url);
+        Some(format!("{}://{host}:{CLIENT_PORT}", if needs_tls { "https" } else { scheme }))
     });
     url.into_iter().collect()
+}
+
+/// Whether only this machine reaches a URL.
+pub fn is_loopback(url: &str) -> bool {
+    parts(url).is_some_and(|(_, host, _)| {
+        let address = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
+        host == "localhost" || address.is_ok_and(|address| address.is_loopback())
+    })
 }
 
 /// Scheme, host and port of a URL.
@@ -134,7 +163,8 @@ fn parts(url: &str) -> Option<(&str, &str, &str)> {
     ["http", "https"].contains(&scheme).then_some((scheme, host, port))
 }
 
-pub(crate) fn is_https(urls: &[String]) -> bool {
+/// Whether any of these URLs has TLS.
+pub fn is_https(urls: &[String]) -> bool {
     urls.iter().any(|url| url.starts_with("https://"))
 }
 
@@ -210,9 +240,12 @@ mod tests {
 
     #[test]
     fn default_client_url_is_the_peer_host_with_port_2379() {
-        let default = |url: &str| default_client_urls(&[url.to_owned()]).join(",");
+        let default =
+            |url: &str| default_client_urls(&[url.to_owned()], ClientTls::Unused).join(",");
         assert_eq!(default("https://10.0.0.1:2380"), "https://10.0.0.1:2379");
         assert_eq!(default("http://[fd00::1]:2380"), "http://[fd00::1]:2379");
+        let given = default_client_urls(&["http://localhost:1".to_owned()], ClientTls::Given);
+        assert_eq!(given, ["https://localhost:2379"]);
         assert_eq!(default("unix:///run/etcd.sock"), "");
     }
 

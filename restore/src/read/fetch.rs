@@ -122,8 +122,15 @@ pub async fn export(
     to: &std::path::Path,
     bump_to: Option<i64>,
 ) -> Result<Exported, FetchError> {
-    let mut export =
-        Export::begin(to, state.small_buckets().await?, state.trim_to)?.raised_to(bump_to);
+    let begun = Export::begin(to, state.small_buckets().await?, state.trim_to)?;
+    finish_export(state, begun.for_new_cluster(bump_to)).await
+}
+
+/// Copies the records into an export that has begun.
+pub(crate) async fn finish_export(
+    state: &StateReader,
+    mut export: Export,
+) -> Result<Exported, FetchError> {
     let records = state.records(ReadOptions::default());
     blocking(move || {
         records.copy_to(&mut export)?;
@@ -144,7 +151,7 @@ pub async fn export_into(
     bump_to: Option<i64>,
 ) -> Result<Exported, FetchError> {
     let mut export = Export::begin_stream(folder, state.small_buckets().await?, state.trim_to)?
-        .raised_to(bump_to);
+        .for_new_cluster(bump_to);
     let records = state.records(ReadOptions::default());
     blocking(move || {
         records.copy_to(&mut export)?;

@@ -11,10 +11,11 @@ use holdfast_policies::outcome::{Caveat, Kind, Noted};
 use holdfast_vault::Vault;
 use holdfast_vault::chain::{Chain, Gap};
 use holdfast_vault::log::{Log, LogTail, Obstacle, Until};
-use holdfast_vault::proto::{CatalogueEntry, HighWater};
+use holdfast_vault::proto::CatalogueEntry;
 use holdfast_vault::restorable::{Restorable, Scope, Span, open_newest_seeds};
 use holdfast_vault::snapshot::{SnapshotError, SnapshotReader};
 
+use crate::database::bump::Served;
 use crate::read::browse::BrowseError;
 use crate::read::fetch::{self, select_in};
 use crate::read::select::{SelectError, Selected, Selector};
@@ -153,7 +154,7 @@ pub async fn open(vault: &mut Vault, selected: &Selected) -> Result<SnapshotRead
 
 /// The highest revision known to have been served, by the chain and by the log, and when the chain
 /// last recorded one.
-pub async fn high_water(chain: &Chain, selected: &Selected) -> HighWater {
+pub async fn served(chain: &Chain, selected: &Selected) -> Served {
     let last = match &selected.log {
         Some(tail) => tail.log().newest().await,
         None => async { Log::list_ends(chain).await?.newest().await }.await,
@@ -164,14 +165,15 @@ pub async fn high_water(chain: &Chain, selected: &Selected) -> HighWater {
         tracing::info!(%error, "cannot read the high-water mark of the revision log");
         None
     });
-    let mut mark = chain.head().high_water.unwrap_or_default();
-    if Origin::of(chain) == Origin::File {
-        // The file was imported just now, but tells of the time when it was written.
-        mark.time_ms = chain.catalogue().latest().map_or(mark.time_ms, |file| file.taken_ms);
-    }
-    HighWater {
-        revision: last.map_or(0, |last| last.message.served_revision).max(mark.revision),
-        ..mark
+    let mark = chain.head().high_water.unwrap_or_default();
+    let is_of_file = Origin::of(chain) == Origin::File;
+    // A file was imported just now, but tells of the time when it was written.
+    let file = chain.catalogue().latest().filter(|_| is_of_file);
+    Served {
+        recorded: last.map_or(0, |last| last.message.served_revision).max(mark.revision),
+        recorded_ms: file.map_or(mark.time_ms, |file| file.taken_ms),
+        is_of_file,
+        replaced: 0,
     }
 }
 

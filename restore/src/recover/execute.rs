@@ -19,7 +19,7 @@ use serde::Serialize;
 use self::steps::{START, Steps, write_files};
 use crate::database::rebuild::RebuildSpec;
 use crate::grow::{self, GrowDeadlines, GrowRequest, MemberStart, StartError, Starter};
-use crate::member::plan::{BumpChoice, BumpDecision};
+use crate::member::plan::BumpDecision;
 use crate::recover::decide::{Other, Way, has_other_data, shares_url};
 use crate::recover::look::agreement;
 use crate::recover::look::damage::Damage;
@@ -118,7 +118,7 @@ impl Run<'_> {
             .replace_files(&mut survey.node.prepared, survey.agent.as_ref(), *restarts_etcd)
             .await?;
 
-        let Recovery { survey, decision, restore, high_water, .. } = &self.recovery;
+        let Recovery { survey, decision, restore, served, .. } = &self.recovery;
         let now_ms = survey.request.now_ms;
         match way {
             Way::Restore => {
@@ -136,8 +136,7 @@ impl Run<'_> {
                     false => member.confirmed.clone(),
                 };
                 let revision = survey.check_as_planned(&salvaged.report)?;
-                let (mark, is_kubernetes) = ((high_water, now_ms), survey.contents.is_kubernetes);
-                let bump = BumpDecision::decide(BumpChoice::Auto, revision, mark, is_kubernetes);
+                let bump = BumpDecision::decide(survey.request.bump, revision, served, now_ms);
                 let spec = RebuildSpec { bump_to: bump.map_err(failed)?.to, ..spec };
                 local::restore(salvaged, spec, place, now_ms).await?;
                 self.steps.leave(survey.damage.as_ref().and_then(Damage::pending));

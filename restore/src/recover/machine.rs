@@ -1,6 +1,7 @@
 //! This machine's addresses, programs and processes, and calls to members.
 
 pub(super) mod addresses;
+pub mod leader;
 pub(super) mod probe;
 pub mod services;
 pub(super) mod settings;

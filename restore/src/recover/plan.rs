@@ -8,11 +8,13 @@ use holdfast_api::client::Client;
 use holdfast_policies::choice::Holder;
 use holdfast_policies::outcome::{Caveat, Kind, Noted};
 use holdfast_vault::Vault;
-use holdfast_vault::proto::{HighWater, NodeFiles};
+use holdfast_vault::proto::NodeFiles;
 use serde::Serialize;
 
 use crate::grow::{MemberStart, NewMember};
-use crate::member::plan::{Host, PlannedSnapshot, RestorePlan, RestoreRequest, need_bytes};
+use crate::member::plan::{
+    Host, KEPT, PlannedSnapshot, RestorePlan, RestoreRequest, Served, need_bytes,
+};
 use crate::node::Command;
 use crate::node::EtcdManifest;
 use crate::node::control_plane::files::Files;
@@ -82,7 +84,7 @@ pub struct Recovery {
     pub survey: Survey,
     pub(super) decision: Decision,
     pub(super) restore: RestorePlan,
-    pub(super) high_water: HighWater,
+    pub(super) served: Served,
     /// False if etcd serves, and none of its files changes.
     pub(super) restarts_etcd: bool,
 }
@@ -133,13 +135,10 @@ impl Survey {
             self.set_members(&decision)?;
         }
         let is_of_file = self.request.is_of_file();
-        let mut high_water = match is_of_file {
-            true => file::high_water(&self.state.reader.facts(), Some(&self.situation)),
-            false => point::high_water(vault.chain(), &self.selected).await,
-        };
         let held = self.damage.as_ref().map_or(0, |damage| damage.highest);
-        high_water.revision = high_water.revision.max(held);
-        let restore = self.restore_plan(vault, high_water, way)?;
+        let served = point::served(vault.chain(), &self.selected).await;
+        let served = served.replacing(held).replacing(file::highest_seen(&self.situation));
+        let restore = self.restore_plan(vault, served, way)?;
         let node = &self.node.prepared;
         let binary = self.agent.as_ref().and_then(|agent| agent.binary.as_ref());
         let restarts_etcd = !stays || node.changes_etcd();
@@ -174,8 +173,7 @@ impl Survey {
         }
         caveats.extend(file::unused(&self.situation, way).filter(|_| is_of_file));
         let answers = self.request.answers();
-        let recovery =
-            Recovery { plan, survey: self, decision, restore, high_water, restarts_etcd };
+        let recovery = Recovery { plan, survey: self, decision, restore, served, restarts_etcd };
         Ok(Noted::new(recovery).with(caveats).answered_by(&answers))
     }
 
@@ -273,7 +271,7 @@ impl Survey {
     fn restore_plan(
         &self,
         vault: &Vault,
-        high_water: HighWater,
+        served: Served,
         way: Way,
     ) -> Result<RestorePlan, RecoverError> {
         let (own, facts) = (self.new_member(), self.state.reader.facts());
@@ -298,11 +296,12 @@ impl Survey {
                 self.etcd.command.clone(),
             )),
             target: self.checks.etcd_version,
+            bump: self.request.bump,
             prove_hash: true,
             ..RestoreRequest::default()
         };
         let (vault, selected, size) = (vault.store().address(), &self.selected, self.state.size());
-        let snapshot = PlannedSnapshot { vault, selected, facts: &facts, high_water, size };
+        let snapshot = PlannedSnapshot { vault, selected, facts: &facts, served, size };
         RestorePlan::for_node(&snapshot, &request, &host).map_err(failed)
     }
 
@@ -359,11 +358,8 @@ impl Survey {
             all.push(Caveat::new(Kind::FurtherNode, text));
         }
         if matches!(way, Way::Restore | Way::Survivor) && restore.bump.to.is_none() {
-            let text = "afterwards, restart etcd's clients: one that has seen a lost revision would \
-                 miss changes";
-            all.push(Caveat::new(Kind::RevisionNotRaised, text));
+            all.push(Caveat::new(Kind::AsRequested, KEPT));
         }
-
         all
     }
 }

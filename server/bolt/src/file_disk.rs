@@ -54,8 +54,16 @@ impl FileDisk {
     }
 
     fn open_with(path: &Path, options: &OpenOptions) -> Result<FileDisk, DiskError> {
+        let opened = options.open(path).map_err(|source| failed(DiskOperation::Open, path, source));
+        FileDisk::of_file(opened?, path)
+    }
+
+    /// Takes a file that is open for reading and writing, and that has or will get this `path`.
+    ///
+    /// # Errors
+    /// If it is locked.
+    pub fn of_file(file: std::fs::File, path: &Path) -> Result<FileDisk, DiskError> {
         let open_failed = |source| failed(DiskOperation::Open, path, source);
-        let file = options.open(path).map_err(open_failed)?;
         give_to_directory_owner(&file, path);
         let locked = LockedFile::exclusive(file).map_err(open_failed)?;
         let in_use = || DiskError::InUse { path: path.to_owned() };

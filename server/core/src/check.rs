@@ -235,8 +235,7 @@ mod tests {
     fn member_that_applied(dir: &Path, applied: u64) {
         let founding = Founding::single("n", &["http://127.0.0.1:1".to_owned()], "t").unwrap();
         write_member(&FileSystem, dir, &founding).unwrap();
-        let plan =
-            RebuildPlan { founding: &founding, target: V3_6, bump: None, made_up_leases: &[] };
+        let plan = RebuildPlan { founding: &founding, target: V3_6, bump: None };
         let mut rebuilt = rebuild(&SmallBuckets::empty(), &plan).unwrap();
         rebuilt.small.put(META, CONSISTENT_INDEX, applied.to_be_bytes());
         let disk = FileDisk::create_new(&db_path(dir)).unwrap();

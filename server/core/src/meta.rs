@@ -8,6 +8,7 @@
 //! | `term` | 8 bytes big-endian: its term |
 //! | `confState` | JSON of raftpb.ConfState |
 //! | `storageVersion` | `3.6.0`; absent on 3.5 |
+//! | `holdfastRestored` | see [`Restored`]; etcd ignores and keeps it |
 //!
 //! A store that was never compacted has no marks. Then C = -1.
 
@@ -28,16 +29,44 @@ pub const TERM: &[u8] = b"term";
 pub const CONF_STATE: &[u8] = b"confState";
 /// The schema version. It exists since etcd 3.6.
 pub const STORAGE_VERSION: &[u8] = b"storageVersion";
+/// See [`Restored`].
+const RESTORED: &[u8] = b"holdfastRestored";
 
 /// All known keys of the bucket, sorted.
-pub const ALL_KEYS: [&[u8]; 6] = [
+pub const ALL_KEYS: [&[u8]; 7] = [
     CONF_STATE,
     CONSISTENT_INDEX,
     FINISHED_COMPACT_REV,
+    RESTORED,
     SCHEDULED_COMPACT_REV,
     STORAGE_VERSION,
     TERM,
 ];
+
+/// When `holdfast restore` has made a cluster, as JSON. A backup tells by it whether the source has
+/// written to the vault since.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restored {
+    /// The new cluster. Other tools copy the key into clusters for which it does not hold.
+    pub cluster_id: u64,
+    /// The vault's newest commit then; 0 for a snapshot file.
+    pub commit: u64,
+    /// The restoring machine's clock, milliseconds since 1970.
+    pub time_ms: i64,
+}
+
+impl Restored {
+    /// Reads it, if it is about this cluster.
+    pub fn read(small: &SmallBuckets, cluster_id: u64) -> Option<Restored> {
+        let found: Restored = serde_json::from_slice(small.get(META, RESTORED)?).ok()?;
+        (found.cluster_id == cluster_id).then_some(found)
+    }
+
+    /// Writes it.
+    pub fn write(self, small: &mut SmallBuckets) {
+        small.put(META, RESTORED, serde_json::to_vec(&self).expect("it has only numbers"));
+    }
+}
 
 /// The two compaction marks. `None` where the key is absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

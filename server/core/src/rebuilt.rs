@@ -12,7 +12,7 @@
 //! instead of missing events. A bump ends the history and changes HashKV, so check a rebuild before
 //! its bump.
 
-use crate::buckets::{self, Alarm, Lease, SmallBuckets};
+use crate::buckets::{self, Alarm, SmallBuckets};
 use crate::membership::Founding;
 use crate::meta::{self, CompactionMarks, ConfState, MetaError};
 use crate::revision::{BucketKey, BucketKeyBytes, Revision};
@@ -35,8 +35,6 @@ pub struct RebuildPlan<'a> {
     pub target: EtcdVersion,
     /// Raises the revision.
     pub bump: Option<Bump>,
-    /// Leases to create for live keys whose lease is missing. Existing leases stay unchanged.
-    pub made_up_leases: &'a [Lease],
 }
 
 /// An increase of the revision.
@@ -125,7 +123,6 @@ pub fn rebuild(
 ) -> Result<RebuiltBuckets, RebuildError> {
     let mut work = Work { source, small: SmallBuckets::empty(), changes: Vec::new() };
     work.copy_buckets();
-    work.add_leases(plan.made_up_leases);
     work.drop_alarms();
     work.rewrite_members(plan.founding);
     work.rewrite_raft(plan.founding, plan.target);
@@ -177,19 +174,6 @@ impl Work<'_> {
                 let what = format!("copied an unknown key with {} bytes", value.len());
                 self.changes.push(change(ChangeKind::Unknown, bucket, key, what));
             }
-        }
-    }
-
-    fn add_leases(&mut self, leases: &[Lease]) {
-        for lease in leases {
-            let key = Lease::bucket_key(lease.id);
-            if self.small.get(buckets::LEASE, &key).is_some() {
-                continue;
-            }
-            self.small.put(buckets::LEASE, &key, lease.to_bytes());
-            let (id, ttl) = (lease.id, lease.ttl_seconds);
-            let what = format!("created lease {id:x}, which live keys need, with a TTL of {ttl} s");
-            self.changes.push(change(ChangeKind::Added, buckets::LEASE, &key, what));
         }
     }
 
@@ -338,7 +322,7 @@ mod tests {
     }
 
     fn plan(founding: &Founding, target: EtcdVersion) -> RebuildPlan<'_> {
-        RebuildPlan { founding, target, bump: None, made_up_leases: &[] }
+        RebuildPlan { founding, target, bump: None }
     }
 
     #[test]
@@ -390,23 +374,15 @@ mod tests {
     }
 
     #[test]
-    fn a_bump_schedules_a_compaction_and_missing_leases_are_created() {
+    fn a_bump_schedules_a_compaction() {
         let founding = founding();
-        let lease = Lease { id: 5, ttl_seconds: 60, remaining_ttl_seconds: 0 };
-        let mut source = source();
-        let kept = Lease { ttl_seconds: 7, id: 6, remaining_ttl_seconds: 0 };
-        source.put(buckets::LEASE, &Lease::bucket_key(6), kept.to_bytes());
-        let bump = Some(Bump { from: 95, by: 1_000 });
-        let leases = [lease, Lease { id: 6, ..lease }];
-        let plan = RebuildPlan { bump, made_up_leases: &leases, ..plan(&founding, V3_7) };
+        let (source, bump) = (source(), Some(Bump { from: 95, by: 1_000 }));
+        let plan = RebuildPlan { bump, ..plan(&founding, V3_7) };
         let rebuilt = rebuild(&source, &plan).unwrap();
         let record = rebuilt.bump_record.unwrap();
         assert_eq!(&*record.raw_key, &Revision::new(1_095, 0).encode());
         let marks = CompactionMarks::read(&rebuilt.small).unwrap();
         assert_eq!(marks, CompactionMarks { scheduled: Some(1_095), finished: Some(80) });
-        let lease_of = |id| rebuilt.small.get(buckets::LEASE, &Lease::bucket_key(id)).unwrap();
-        assert_eq!(Lease::decode(lease_of(5)), Ok(lease));
-        assert_eq!(Lease::decode(lease_of(6)), Ok(kept), "an existing lease stays unchanged");
         for (from, by) in [(95, 0), (89, 1_000), (i64::MAX, 1), (95, -3)] {
             let plan = RebuildPlan { bump: Some(Bump { from, by }), ..plan };
             assert!(matches!(rebuild(&source, &plan), Err(RebuildError::Bump { .. })));

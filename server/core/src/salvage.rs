@@ -268,6 +268,7 @@ fn run(input: Input, is_verified: bool) -> Result<Salvaged, SalvageError> {
         Err(reason) => Some(format!("the backup is not used: {reason}")),
         Ok(_) => report.later_backup.map(|to| format!("the backup goes further, to revision {to}")),
     });
+    report.has_v2_data = log.has_v2_data;
     report.notes.extend(database.notes.into_iter().chain(log.notes));
     report.damage.splice(0..0, database.damage.into_iter().chain(log.damage));
     (report.ids, report.members) = (log.metadata, members.all.len());

@@ -65,6 +65,14 @@ impl Variables {
         found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     }
 
+    /// Whether they ask for TLS with clients: by the listen URLs, or else by a certificate.
+    pub fn has_client_tls(&self) -> bool {
+        let is_automatic =
+            self.get("ETCD_AUTO_TLS").is_some_and(|on| on.starts_with(['1', 't', 'T']));
+        let listens = self.get("ETCD_LISTEN_CLIENT_URLS").map(|urls| urls.contains("https://"));
+        listens.unwrap_or(is_automatic || self.get("ETCD_CERT_FILE").is_some())
+    }
+
     /// Replaces the values that `join` has only guessed.
     pub fn correct(&self, command: &mut [String]) {
         for at in 1..command.len() {

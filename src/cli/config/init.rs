@@ -49,11 +49,7 @@ pub(super) fn run(arguments: &InitArguments, outcome: &Outcome) -> anyhow::Resul
         return print_new(&text).map(|()| Document::none());
     }
     write_new(file, &text)?;
-    let (name, kept) = (file.display(), config.agent_policy().retention);
-    outln!(
-        "Wrote {name}. With it, a backup deletes all snapshots except {kept}, unless the vault \
-         records another policy."
-    );
+    outln!("Wrote {}.", file.display());
     outln!("Take a first backup, and then start the agent:");
     if is_for_unit {
         outln!("  holdfast backup --init\n  holdfast setup");

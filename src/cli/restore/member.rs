@@ -8,7 +8,7 @@ use holdfast_core::buckets::MEMBERS;
 use holdfast_core::membership::Member as Stored;
 use holdfast_policies::outcome::{Caveat, Failure, Kind, Noted};
 use holdfast_restore::node::{EtcdManifest, Node};
-use holdfast_restore::start::{Certificate, TlsFiles};
+use holdfast_restore::start::{Certificate, ClientTls, TlsFiles, default_client_urls, is_https};
 use holdfast_vault::proto::Member as Recorded;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
@@ -41,7 +41,7 @@ pub(crate) struct MemberArguments {
     )]
     peer_urls: Vec<String>,
     /// URL at which clients will reach it, for the printed command [default: the peer URL's host,
-    /// port 2379]
+    /// port 2379, with TLS if the source had it]
     #[arg(
         long = "client-url",
         help_heading = MEMBER,
@@ -96,6 +96,11 @@ pub(crate) struct Member {
 }
 
 impl TlsArguments {
+    /// Whether a certificate for clients is among the options.
+    pub(crate) fn has_client_certificate(&self) -> bool {
+        self.cert_file.is_some()
+    }
+
     /// The files that were given as options. `known` supplies a side for which there are none.
     pub(crate) fn files(&self, known: TlsFiles) -> TlsFiles {
         let side = |cert: &Option<PathBuf>, key: &Option<PathBuf>, ca: &Option<PathBuf>| {
@@ -124,6 +129,17 @@ impl MemberArguments {
             (None, _) => recorded.iter().find(|member| member.peer_urls == self.peer_urls),
         };
         found.filter(|member| !member.name.is_empty())
+    }
+
+    /// The typed client URLs, or else the `known` ones unless they would ignore a typed certificate.
+    fn client_urls(&self, known: Vec<String>, peer_urls: &[String]) -> Vec<String> {
+        match &self.client_urls[..] {
+            [] if self.tls.has_client_certificate() && !is_https(&known) => {
+                default_client_urls(peer_urls, ClientTls::Given)
+            }
+            [] => known,
+            urls => urls.to_vec(),
+        }
     }
 
     /// Combines the options with the manifest found on `node`, and with the `recorded` members.
@@ -184,14 +200,9 @@ impl MemberArguments {
             from_manifest.push(format!("--wal-dir {}", wal_dir.display()));
             Some(wal_dir)
         });
-        let client_urls = match &self.client_urls[..] {
-            [] => match old {
-                Some(old) => old.client_urls.clone(),
-                None => source.map(|manifest| manifest.client_urls()).unwrap_or_default(),
-            },
-            urls => urls.to_vec(),
-        };
         let peer_urls: Vec<String> = peer_urls.split(',').map(str::to_owned).collect();
+        let known = old.map(|old| old.client_urls.clone()).or(source.map(|it| it.client_urls()));
+        let client_urls = self.client_urls(known.unwrap_or_default(), &peer_urls);
         let caveats = caveats(found.as_ref().filter(|_| manifest.is_none()), &peer_urls);
         let member = Member {
             data_dir: data_dir.unwrap_or_default(),
@@ -264,10 +275,7 @@ fn explain_missing(missing: &[String], found: Option<&EtcdManifest>, node: &Node
     let example = "--name cp1 --data-dir /var/lib/etcd --peer-url https://10.0.0.1:2380";
     let missing = missing.join(", ");
     if let Some(embedded) = &node.embedded {
-        return format!(
-            "{missing} missing. This machine runs {}",
-            embedded.steps(&["--bump".to_owned(), "auto".to_owned()])
-        );
+        return format!("{missing} missing. This machine runs {}", embedded.steps(&[]));
     }
     let why = match found {
         Some(manifest) => format!(

@@ -3,6 +3,7 @@
 use crate::cli::access::{VaultArguments, given};
 use crate::cli::consent::{self, Consent};
 use crate::cli::document::Document;
+use crate::cli::place::{check_outside, is_own_vault};
 use crate::cli::progress::Progress;
 use clap::Args;
 use holdfast_agent::vaults::VaultPlace;
@@ -10,7 +11,8 @@ use holdfast_agent::vaults::damage::of_unreadable;
 use holdfast_policies::outcome::{Answer, Kind, Outcome};
 use holdfast_restore::text;
 use holdfast_vault::agents::recorded_damage;
-use holdfast_vault::copy::CopyMode;
+use holdfast_vault::copy::{CopyMode, CopyReport};
+use holdfast_vault::format::ROOT_NAME;
 use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::nodes;
 use serde_json::json;
@@ -34,6 +36,9 @@ pub(crate) struct CopyArguments {
 pub(super) async fn copy(arguments: &CopyArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let (source, address) = (arguments.vault.resolve(outcome)?, given(&arguments.to)?);
     anyhow::ensure!(address != source.place.address, "--to is the vault itself: {address}");
+    let keys = source.key_file.as_deref();
+    keys.map_or(Ok(()), |keys| check_outside(keys, std::slice::from_ref(&address)))?;
+    let is_own_vault = is_own_vault(&address, source.config.as_ref());
     let store_number =
         source.configured.as_ref().and_then(|vault| vault.store_number(&address)).unwrap_or(1);
     let place = VaultPlace { address, store_number, ..source.place.clone() };
@@ -48,10 +53,16 @@ pub(super) async fn copy(arguments: &CopyArguments, outcome: &Outcome) -> anyhow
         target.damage().report(recorded_damage(vault.chain(), store).await);
     }
     let mode = if arguments.heal { CopyMode::Heal } else { CopyMode::Mirror };
+    let marker = vault.access().names().replica();
+    // From a replica into a store that has the vault, the copy goes back.
+    let is_back = vault.store().exists(&marker).await? && target.exists(ROOT_NAME).await?;
     let report = vault.copy_to(&target, mode).await?;
+    if !arguments.heal && !is_back && !is_own_vault {
+        vault.mark_replica(&target).await?;
+    }
     // A backup in the copy must keep what every node keeps. A vault knows its nodes better.
     if !source.is_past() {
-        match arguments.heal || vault.store().exists(&vault.access().names().replica()).await? {
+        match arguments.heal || vault.store().exists(&marker).await? {
             true => nodes::copy_missing(vault.access(), &target).await?,
             false => nodes::copy(vault.access(), &target).await?,
         }
@@ -71,16 +82,7 @@ pub(super) async fn copy(arguments: &CopyArguments, outcome: &Outcome) -> anyhow
         let lost = of_unreadable(vault.chain(), &report.unavailable);
         super::check::record(&vault, &lost, Vec::new(), outcome).await;
     }
-    for name in &report.unavailable {
-        super::print_damage(format!("{name}: neither store has a sound copy"), outcome);
-    }
-    for name in &report.unsound_packs {
-        let text = format!("{name} in the copy, so its log objects stay there; use --heal");
-        super::print_damage(text, outcome);
-    }
-    if let Some(denied) = &report.denied {
-        outcome.add(Kind::CopyHasMore, format!("pruned objects stay in the copy: {denied}"));
-    }
+    print_shortfalls(&report, outcome);
     outln!(
         "Copied {} ({}) to {}, up to commit {}; deleted {} there",
         text::count(report.copied, "object"),
@@ -99,4 +101,17 @@ pub(super) async fn copy(arguments: &CopyArguments, outcome: &Outcome) -> anyhow
         "copied_bytes": report.copied_bytes,
         "deleted": report.deleted,
     })))
+}
+
+fn print_shortfalls(report: &CopyReport, outcome: &Outcome) {
+    for name in &report.unavailable {
+        super::print_damage(format!("{name}: neither store has a sound copy"), outcome);
+    }
+    for name in &report.unsound_packs {
+        let text = format!("{name} in the copy, so its log objects stay there; use --heal");
+        super::print_damage(text, outcome);
+    }
+    if let Some(denied) = &report.denied {
+        outcome.add(Kind::CopyHasMore, format!("pruned objects stay in the copy: {denied}"));
+    }
 }

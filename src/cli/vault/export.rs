@@ -28,9 +28,9 @@ pub(crate) struct ExportArguments {
     /// output, the snapshot is first written to an unnamed file in TMPDIR
     #[arg(long, value_name = "FILE")]
     to: PathBuf,
-    /// How far to raise the revision: auto, none, or a number to add. For a tool that does not
-    /// raise it when it restores the file, such as k3s
-    #[arg(long, default_value = "none")]
+    /// How far to raise the revision: auto, none, or a number to add. An archive keeps its history
+    /// only with none
+    #[arg(long, default_value = "auto")]
     bump: BumpChoice,
     #[command(flatten)]
     which: PointArguments,
@@ -59,16 +59,8 @@ pub(super) async fn export(
     let selected = newer::select((&vault, place.as_ref()), &arguments.which).await?;
     let selected = take_state(selected, &vault, outcome);
     let state = StateReader::open(&mut vault, &selected).await?;
-    let mark = match arguments.bump {
-        BumpChoice::Auto => point::high_water(vault.chain(), &selected).await,
-        _ => Default::default(),
-    };
-    let bump = BumpDecision::decide(
-        arguments.bump,
-        state.revision(),
-        (&mark, now_ms()),
-        state.reader.facts().kubernetes,
-    )?;
+    let served = point::served(vault.chain(), &selected).await;
+    let bump = BumpDecision::decide(arguments.bump, state.revision(), &served, now_ms())?;
     let raised = bump
         .to
         .map(|to| format!("\nrevision raised to {to} ({})", bump.reason))

@@ -39,7 +39,7 @@ pub(crate) struct PruneArguments {
     plan_only: bool,
     /// How long unneeded objects are kept before they are deleted, such as 6h, or 0s on a full
     /// disk; a running restore that takes longer fails [default: the agent's setting, else 72h]
-    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse_retention)]
     grace: Option<Duration>,
     /// Also delete objects that were uploaded but never committed; lists the whole store, so run it
     /// at most weekly
@@ -52,7 +52,7 @@ pub(crate) struct PruneArguments {
 /// monthly.
 #[derive(Args)]
 pub(crate) struct KeepArguments {
-    /// Keep the newest N snapshots
+    /// Keep the newest N snapshots [default: 24]
     #[arg(long, value_name = "N")]
     keep_last: Option<u32>,
     /// Keep the newest snapshot of each of the last N hours that have one
@@ -70,9 +70,9 @@ pub(crate) struct KeepArguments {
     /// Keep the newest snapshot of each of the last N years that have one
     #[arg(long, value_name = "N")]
     keep_yearly: Option<u32>,
-    /// Keep the revision log this far back, 1m to 400d, for this run only [default: the longest
+    /// Keep the revision log this far back, 1min to 400d, for this run only [default: the longest
     /// window of any node]
-    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse_retention)]
     keep_log: Option<Duration>,
 }
 
@@ -87,6 +87,9 @@ impl KeepArguments {
             self.keep_yearly,
         ];
         let [last, hourly, daily, weekly, monthly, yearly] = flags.map(Option::unwrap_or_default);
+        // Options that keep nothing are refused, as such a section of a configuration is.
+        let keeps_any = flags.iter().flatten().any(|count| *count > 0);
+        let last = if keeps_any { self.keep_last.unwrap_or(retention::RECENT) } else { last };
         let (within, lineages) = (None, RetentionPolicy::default().lineages);
         let policy =
             RetentionPolicy { last, within, hourly, daily, weekly, monthly, yearly, lineages };

@@ -63,5 +63,8 @@ fn the_default_of_earlier_releases_gains_the_rule_last() {
     let own = AgentPolicy::default().to_proto();
     let earlier = proto::AgentPolicy { last: 0, ..own.clone() };
     let all = Inherited { retention: true, zone: true, grace: true };
-    assert_eq!(all.apply(&own, Some(&earlier)), own);
+    assert_eq!(
+        all.apply(&own, &proto::Commit { agent_policy: Some(earlier), ..Default::default() }),
+        own
+    );
 }

@@ -37,10 +37,19 @@ pub(crate) async fn cluster(objects: u64) -> (Etcd, Site) {
     (etcd, site)
 }
 
+/// The sections that a test's daemon has only if the test adds them, and their lines otherwise.
+const OFF: [(&str, &str); 2] = [("revisionLog:", "revisionLog: false"), ("drill:", "drill: null")];
+/// In a configuration, it leaves those sections out.
+pub(crate) const DEFAULTS: &str = "# with the defaults\n";
+
 /// Adds fields to the configuration: `more` at its end, `vault` to the section `vault:`.
 pub(crate) fn configure(site: &Site, more: &str, vault: &str) {
     let path = site.path("agent.yaml");
     let text = std::fs::read_to_string(&path).unwrap();
+    let is_replaced = |line: &&str| {
+        OFF.iter().any(|(section, off)| line.trim_end() == *off && more.contains(section))
+    };
+    let text = String::from_iter(text.split_inclusive('\n').filter(|line| !is_replaced(line)));
     let text = text
         .replace("encryptionConfig: keys.yaml\n", &format!("encryptionConfig: keys.yaml\n{vault}"));
     std::fs::write(path, format!("{text}{more}")).unwrap();
@@ -61,7 +70,15 @@ impl<'a> Agent<'a> {
         let port = free_ports().client;
         let config = site.path("agent.yaml");
         let text = std::fs::read_to_string(&config).unwrap();
-        let kept: Vec<&str> = text.lines().filter(|line| !line.starts_with("listen:")).collect();
+        let is_added =
+            |line: &str| line.starts_with("listen:") || OFF.iter().any(|it| it.1 == line);
+        let mut kept: Vec<&str> = text.lines().filter(|line| !is_added(line)).collect();
+        // A release has them off by default.
+        if program == holdfast_peers::holdfast() && !text.contains(DEFAULTS) {
+            let lacks = |section: &str| kept.iter().all(|line| !line.starts_with(section));
+            let off = Vec::from_iter(OFF.iter().filter(|it| lacks(it.0)).map(|it| it.1));
+            kept.extend(off);
+        }
         let text = format!("{}\nlisten: 127.0.0.1:{port}\n", kept.join("\n"));
         std::fs::write(&config, text).unwrap();
         let log = format!("agent-{port}.log");

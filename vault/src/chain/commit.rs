@@ -50,8 +50,8 @@ impl Chain {
         }
         self.check_writable()?;
         let mut draft = draft.clone();
-        let recorded = self.head().agent_policy.as_ref();
-        draft.agent_policy = access.agent_policy().map(|own| access.inherited.apply(own, recorded));
+        draft.agent_policy =
+            access.agent_policy().map(|own| access.inherited.apply(own, self.head()));
         let now_ms = access.clock().now_ms();
         let edit = draft.numbered_edit(&self.state, now_ms, store_ms);
         let catalogue = self.catalogue.edited(&edit, access.limits().page_entries);

@@ -71,6 +71,7 @@ impl AgentPolicy {
             time_zone: self.zone.name().to_owned(),
             grace_ms: ms(self.grace),
             interval_ms: self.interval.map_or(0, ms),
+            spared_below: 0,
         }
     }
 

@@ -93,7 +93,19 @@ pub enum CopyError {
     },
 }
 
+/// The content of the object that keeps commands from committing to a replica.
+const MARKER: &str = "This is a copy of a vault: docs/reference/stores.md, Replicas.\n";
+
 impl Vault {
+    /// Marks a copy as a replica, since a commit of its own would end its updates.
+    pub async fn mark_replica(&self, copy: &Store) -> Result<(), StoreError> {
+        let marker = self.access().names().replica();
+        if !copy.exists(&marker).await? {
+            copy.put(&marker, MARKER.into()).await?;
+        }
+        Ok(())
+    }
+
     /// Copies this cluster to `target`. A copy that was interrupted continues with the next call.
     /// In any mode it reads the objects that the target's account of damage doubts.
     pub async fn copy_to(

@@ -60,6 +60,8 @@ pub struct PruneOptions {
     pub replaced: BTreeSet<u64>,
     /// How far back the revision log is kept; `None`: as the head says.
     pub log_window_ms: Option<i64>,
+    /// Whether a person has named that window for this prune, which vouches for the clock.
+    pub trusts_clock: bool,
     /// What a prune keeps that does not trust the agent.
     pub precautions: Precautions,
 }
@@ -77,6 +79,7 @@ impl PruneOptions {
             suspects: Vec::new(),
             replaced: BTreeSet::new(),
             log_window_ms: None,
+            trusts_clock: false,
             precautions: Precautions::default(),
         }
     }

@@ -141,7 +141,11 @@ fn options_of(policy: &Policy) -> Option<PruneOptions> {
     Some(PruneOptions {
         zone: first.zone,
         log_window_ms: policy.window_ms,
-        precautions: Precautions { earlier: zones.collect(), ..Precautions::default() },
+        precautions: Precautions {
+            earlier: zones.collect(),
+            spared_below: policy.spared_below,
+            ..Precautions::default()
+        },
         grace: Grace { configured: policy.grace, ..Grace::default() },
         ..PruneOptions::new(first.retention)
     })

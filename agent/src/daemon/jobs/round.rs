@@ -106,6 +106,7 @@ impl Worker {
         // A stream that has waited may be older than a fallback chain.
         let is_confirmed = round.has_stored_confirmed.get() && keyless.waiting.is_none();
         report.fall_short(Cause::Policy, context.config.window_problem(vault));
+        report.fall_short(Cause::Policy, context.config.prune_obstacle());
         keyless.waiting = None;
         context.metrics.waiting.set(0.0);
         self.clear_unverified();

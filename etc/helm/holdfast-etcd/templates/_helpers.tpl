@@ -80,7 +80,12 @@ passwordFile: root-password
 {{- end }}
 {{- $etcd := include "holdfast-etcd.connection" . | fromYaml }}
 {{- $own := dict "etcd" $etcd "run" $run "stateDirectory" "/data/agent" "listen" "0.0.0.0:9979" }}
-{{- mergeOverwrite $own (deepCopy .Values.config) | toYaml }}
+{{- $config := mergeOverwrite $own (deepCopy .Values.config) }}
+{{- /* Helm drops a value that is null, but the agent takes a missing section for on. */}}
+{{- range list "revisionLog" "drill" }}
+{{- if not (hasKey $config .) }}{{ $_ := set $config . nil }}{{ end }}
+{{- end }}
+{{- toYaml $config }}
 {{- end }}
 
 {{/* The flags that follow from the chart's other values. */}}

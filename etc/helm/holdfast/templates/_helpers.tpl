@@ -18,6 +18,10 @@ lacks may be missing, and then the pods must stay as that chart made them.
 {{- else if .Values.config.controlPlane }}
 {{- fail "config.controlPlane needs controlPlane.enabled=true, which mounts the node's files" }}
 {{- end }}
+{{- /* Helm drops a value that is null, but the agent takes a missing section for on. */}}
+{{- range list "revisionLog" "drill" }}
+{{- if not (hasKey $config .) }}{{ $_ := set $config . nil }}{{ end }}
+{{- end }}
 {{- toYaml $config }}
 {{- end }}
 

@@ -6,12 +6,16 @@ use holdfast_core::ids;
 use holdfast_policies::outcome::{Caveat, Kind};
 use holdfast_vault::proto::Facts;
 
-use super::{BumpDecision, PlannedMember, PlannedSnapshot, RestorePlan, RestoreRequest};
+use super::{BumpChoice, BumpDecision, PlannedMember, RestorePlan, RestoreRequest};
 use crate::member::swap::Place;
 use crate::node::Embedded;
 use crate::read::state::StateSize;
 use crate::support::shell::shell_line;
 use crate::support::text;
+
+/// The note for `--bump none`.
+pub(crate) const KEPT: &str =
+    "the revision is kept, so restart etcd's clients: one that watches may miss changes";
 
 pub(super) fn carried(facts: &Facts, size: &StateSize) -> Vec<String> {
     let Facts { record_count, key_count, lease_count, user_count, role_count, .. } = facts;
@@ -73,44 +77,8 @@ pub(super) fn dropped(facts: &Facts) -> Vec<String> {
     dropped
 }
 
-pub(super) fn notes(
-    snapshot: &PlannedSnapshot<'_>,
-    bump: &BumpDecision,
-    revision: i64,
-    request: &RestoreRequest,
-) -> Vec<String> {
-    let (facts, high_water) = (snapshot.facts, snapshot.high_water.revision);
-    let mut notes = Vec::new();
-    let highest = high_water.max(revision);
-    match bump.to {
-        Some(to) if to <= highest => notes.push(format!(
-            "the raised revision {to} is not above revision {highest}, which clients have seen: \
-             watchers will miss events"
-        )),
-        None if high_water > revision => notes.push(format!(
-            "revisions {} to {high_water} were served before and will be used again for other \
-             changes: watching clients will miss events. Restart all clients, or leave out --bump \
-             none",
-            revision + 1
-        )),
-        None => notes.push(
-            "clients may have seen writes that are newer than the snapshot: if they watch or cache, \
-             use --bump 1000000000"
-                .to_owned(),
-        ),
-        Some(_) => {}
-    }
-    let has_tls = |urls: &[String]| urls.iter().any(|url| url.starts_with("https://"));
-    let own =
-        if request.client_urls.is_empty() { &request.peer_urls } else { &request.client_urls };
-    if facts.members.iter().any(|old| has_tls(&old.client_urls)) && !has_tls(own) {
-        notes.push(
-            "the source served its clients with TLS, but the printed start command has NO TLS and \
-             asks for no certificates: start etcd with its old settings, or give --client-url \
-             with https:// and the certificates"
-                .to_owned(),
-        );
-    }
+pub(super) fn notes(facts: &Facts, request: &RestoreRequest) -> Vec<String> {
+    let mut notes = Vec::from_iter((request.bump == BumpChoice::None).then(|| KEPT.to_owned()));
     if request.token.is_some() {
         notes.push(
             "if this cluster token was used before, old members could rejoin and corrupt the data"

@@ -40,7 +40,7 @@ fn host() -> Host {
         log_elsewhere: false,
     };
     let random_token = "holdfast-00".to_owned();
-    Host { place, free_bytes: Some(1 << 40), now_ms: 1_800_000_000_000, random_token }
+    Host { place, free_bytes: Some(1 << 40), revision: 0, now_ms: 1_800_000_000_000, random_token }
 }
 
 fn make(
@@ -54,37 +54,15 @@ fn make(
         reason: "the newest snapshot".to_owned(),
         ..Selected::default()
     };
-    let (vault, high_water) =
-        ("file:///backup", HighWater { revision: 950, ..HighWater::default() });
+    let (vault, served) = ("file:///backup", Served { recorded: 950, ..Served::default() });
     let size =
         StateSize { database_bytes: facts.live_bytes, compact_revision: facts.compact_revision };
     RestorePlan::make(
-        &PlannedSnapshot { vault, selected: &selected, facts, high_water, size },
+        &PlannedSnapshot { vault, selected: &selected, facts, served, size },
         request,
         &host(),
     )
     .map(|plan| plan.peek().clone())
-}
-
-#[test]
-fn served_revisions_are_never_reused_after_a_restore() {
-    let decide = |choice, revision, mark, kubernetes| {
-        let mark = HighWater { revision: mark, ..HighWater::default() };
-        BumpDecision::decide(choice, revision, (&mark, 5), kubernetes).map(|bump| bump.to)
-    };
-    assert_eq!(decide(BumpChoice::Auto, 900, 950, true), Ok(Some(BUMP_MARGIN + 950)));
-    assert_eq!(decide(BumpChoice::Auto, 900, 0, true), Ok(Some(BUMP_MARGIN + 900)));
-    assert_eq!(decide(BumpChoice::Auto, 900, 950, false), Ok(Some(BUMP_MARGIN + 950)));
-    assert_eq!(decide(BumpChoice::Auto, 900, 900, false), Ok(None));
-    assert_eq!(decide(BumpChoice::None, 900, 950, true), Ok(None));
-    assert_eq!(decide(BumpChoice::By(10), 900, 950, true), Ok(Some(910)));
-    for by in [0, -1, i64::MAX] {
-        assert!(decide(BumpChoice::By(by), 900, 950, true).is_err());
-    }
-    assert!(decide(BumpChoice::Auto, 900, i64::MAX - 5, true).is_err());
-    assert_eq!("auto".parse(), Ok(BumpChoice::Auto));
-    assert_eq!("7".parse(), Ok(BumpChoice::By(7)));
-    assert!("0".parse::<BumpChoice>().is_err() && "-4".parse::<BumpChoice>().is_err());
 }
 
 #[test]
@@ -175,7 +153,7 @@ fn plan_warns_of_problems_at_the_first_start() {
         vault: "v",
         selected: &selected,
         facts: &facts,
-        high_water: HighWater::default(),
+        served: Served::default(),
         size: StateSize::default(),
     };
     let plan = RestorePlan::make(&snapshot, &request(), &host).unwrap();
@@ -195,13 +173,11 @@ fn plan_warns_of_problems_at_the_first_start() {
 fn plan_warns_of_reused_revisions_and_missing_hashkv() {
     let none = RestoreRequest { bump: BumpChoice::None, prove_hash: true, ..request() };
     let text = make(&none, &facts(), None).unwrap().to_string();
-    assert!(text.contains("revisions 901 to 950 were served before"), "{text}");
+    assert!(text.contains("restart etcd's clients"), "{text}");
     assert!(
         text.contains("HashKV cannot be compared with the source's: the source returned none"),
         "{text}"
     );
-    let low = RestoreRequest { bump: BumpChoice::By(5), ..request() };
-    assert!(make(&low, &facts(), None).unwrap().to_string().contains("is not above revision 950"));
 }
 
 #[test]
@@ -227,16 +203,6 @@ fn commands_are_quoted_for_a_shell() {
 }
 
 #[test]
-fn a_second_restore_of_a_backup_begins_above_what_the_first_can_have_served() {
-    let mark = HighWater { revision: 950, time_ms: 1_000, raft_index: 0 };
-    let at = |now_ms| {
-        BumpDecision::decide(BumpChoice::Auto, 900, (&mark, now_ms), true).unwrap().to.unwrap()
-    };
-    assert_eq!(at(0), BUMP_MARGIN + 950, "a clock that is behind");
-    assert_eq!(at(65_000) - at(5_000), 60 * 100_000);
-}
-
-#[test]
 fn the_plan_warns_near_the_quota_and_prints_the_flag_for_the_sources() {
     let plan = |live_bytes, quota_bytes| {
         make(&request(), &Facts { live_bytes, quota_bytes, ..facts() }, None).unwrap()
@@ -249,4 +215,19 @@ fn the_plan_warns_near_the_quota_and_prints_the_flag_for_the_sources() {
     assert!(!small.to_string().contains("--quota-backend-bytes"));
     let kinds = [1024, 1900, 2100].map(|mib| small.quota.caveat(mib << 20).map(|it| it.kind()));
     assert_eq!(kinds, [None, Some(Kind::QuotaNear), Some(Kind::QuotaExceeded)]);
+}
+
+#[test]
+fn a_copy_of_a_cluster_with_tls_serves_plain_http_only_on_loopback_or_at_a_typed_url() {
+    let client_urls = vec!["https://10.0.0.1:2379".to_owned()];
+    let closed = holdfast_vault::proto::Member { client_urls, ..Default::default() };
+    let urls = |peer: &str, typed: Option<&str>, members| {
+        let client_urls = Vec::from_iter(typed.map(str::to_owned));
+        let request = RestoreRequest { peer_urls: vec![peer.to_owned()], client_urls, ..request() };
+        make(&request, &Facts { members, ..facts() }, None).unwrap().member.client_urls.concat()
+    };
+    assert_eq!(urls("http://a:2380", None, vec![closed.clone()]), "https://a:2379");
+    assert_eq!(urls("http://[::1]:2380", None, vec![closed.clone()]), "http://[::1]:2379");
+    assert_eq!(urls("http://a:2380", Some("http://a:1"), vec![closed]), "http://a:1");
+    assert_eq!(urls("http://a:2380", None, Vec::new()), "http://a:2379");
 }

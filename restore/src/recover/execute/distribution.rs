@@ -15,7 +15,8 @@ use holdfast_vault::proto::Member;
 use serde::Serialize;
 
 use super::steps::{install_binary, write_files};
-use crate::member::plan::{BumpChoice, BumpDecision};
+use crate::database::inspect::stored_revision;
+use crate::member::plan::BumpDecision;
 use crate::node::control_plane::collect::AGENT_UNIT;
 use crate::node::control_plane::rancher::Server;
 use crate::read::point;
@@ -120,12 +121,12 @@ async fn choose_actions(
 async fn bump_to(
     vault: &Vault,
     selected: &Selected,
-    state: &StateReader,
+    (revision, data_dir): (i64, &str),
     request: &Request,
 ) -> Result<Option<i64>, RecoverError> {
-    let mark = point::high_water(vault.chain(), selected).await;
-    let mark = (&mark, request.now_ms);
-    Ok(BumpDecision::decide(BumpChoice::Auto, state.revision(), mark, true).map_err(failed)?.to)
+    let served = point::served(vault.chain(), selected).await;
+    let served = served.replacing(stored_revision(data_dir.as_ref()));
+    Ok(BumpDecision::decide(request.bump, revision, &served, request.now_ms).map_err(failed)?.to)
 }
 
 impl Preparation {
@@ -169,7 +170,8 @@ impl Preparation {
         prepared.spare_folders_of_server();
 
         let revision = state.revision();
-        let bump_to = bump_to(vault, selected, &state, request).await?;
+        let bump_to =
+            bump_to(vault, selected, (revision, &server.path("db/etcd")), request).await?;
         let (way, mut actions, path) = choose_actions(&mut node, &server, request, revision).await;
         actions.extend(agent.as_ref().map(|_| Action::BackUp));
         let prepared = &node.prepared;

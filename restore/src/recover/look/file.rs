@@ -3,7 +3,7 @@
 
 use holdfast_core::ids;
 use holdfast_policies::outcome::{Caveat, Kind};
-use holdfast_vault::proto::{Facts, HighWater};
+use holdfast_vault::proto::Facts;
 
 use crate::recover::decide::{Data, Seen, Situation, Way};
 
@@ -27,11 +27,9 @@ pub(crate) fn seen_id(facts: &Facts, situation: &Situation, is_damaged: bool) ->
     related_first.find(tells).map(|it| it.cluster_id)
 }
 
-/// The cluster has gone on since the file was written, at least as far as its members show.
-pub(crate) fn high_water(facts: &Facts, situation: Option<&Situation>) -> HighWater {
-    let seen = situation.into_iter().flat_map(all_seen).filter_map(Seen::related);
-    let revision = seen.map(|it| it.revision).fold(facts.revision, i64::max);
-    HighWater { revision, raft_index: facts.raft_index, time_ms: facts.taken_ms }
+/// The highest revision that any member has shown, also of another history.
+pub(crate) fn highest_seen(situation: &Situation) -> i64 {
+    all_seen(situation).filter_map(Seen::data).map(|it| it.revision).max().unwrap_or(0)
 }
 
 /// Who names a file may expect its data, also where the members have newer.

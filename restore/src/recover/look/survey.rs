@@ -71,6 +71,8 @@ pub struct Request {
     pub keeps_data: bool,
     /// Whether to restore although some values cannot be decrypted.
     pub accepts_missing_keys: bool,
+    /// How far a new cluster's revision is raised.
+    pub bump: crate::member::plan::BumpChoice,
     /// What the agent needs; `None`: the backup is a snapshot file, and no agent is set up.
     pub supply: Option<Supply>,
     /// This machine's clock.

@@ -9,14 +9,14 @@ use holdfast_policies::history::{Sample, Versions};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::node::start::default_client_urls;
+use crate::node::start::{ClientTls, default_client_urls, is_loopback};
 use crate::recover::contents::{Contents, Found, INSTALLED, Version};
 use crate::recover::decide::{Data, Other, Seen, shares_url};
 
 /// How long a member may take to accept a connection, and to answer.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
 /// The most members that are asked.
-const MOST_MEMBERS: usize = 128;
+pub(super) const MOST_MEMBERS: usize = 128;
 
 /// The host of a URL, without the brackets of an IPv6 address, and its port.
 pub(crate) fn host_and_port(url: &str) -> Option<(String, u16)> {
@@ -44,7 +44,7 @@ pub(crate) struct Prober<'a> {
 }
 
 /// Whether something accepts connections at a URL.
-async fn connect(url: &str) -> Result<(), String> {
+pub(super) async fn connect(url: &str) -> Result<(), String> {
     let place = host_and_port(url).ok_or("this is no URL with a host")?;
     match timeout(TIMEOUT, TcpStream::connect(place)).await {
         Ok(Ok(_)) => Ok(()),
@@ -204,15 +204,14 @@ fn read_at(revision: i64) -> RangeRequest {
 
 /// The URLs at which other machines ask a member.
 pub fn client_urls(member: &Member) -> Vec<String> {
-    let is_loopback = |url: &String| {
-        let host = host_and_port(url).map(|it| it.0).unwrap_or_default();
-        host == "localhost" || host.parse().is_ok_and(|it: std::net::IpAddr| it.is_loopback())
-    };
-    let is_here = member.peer_urls.iter().all(is_loopback);
+    let is_here = member.peer_urls.iter().all(|url| is_loopback(url));
     let mut urls = member.client_urls.clone();
     urls.retain(|url| is_here || !is_loopback(url));
     if urls.is_empty() {
-        urls.extend(default_client_urls(&member.peer_urls).pop());
+        urls.extend(
+            default_client_urls(&member.peer_urls, ClientTls::of_cluster(&member.client_urls))
+                .pop(),
+        );
     }
     urls
 }

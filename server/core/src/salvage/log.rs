@@ -91,6 +91,7 @@ pub(super) struct Log {
     pub(super) last_snapshot: SnapshotRecord,
     /// Whether it begins as that of a restored member, whose database was not empty.
     pub(super) is_restored: bool,
+    pub(super) has_v2_data: bool,
     pub(super) unproven_end: Option<UnprovenEnd>,
     /// The term and the index of the last entry.
     pub(super) last_entry: (u64, u64),
@@ -161,6 +162,7 @@ impl Log {
             log.unproven_end = Some(UnprovenEnd::NoFile);
         }
         (log.segments, log.commit) = (segments, log.commit.max(named).min(MAX_INDEX));
+        log.has_v2_data = has_v2_data;
         if has_v2_data {
             log.notes
                 .push("the WAL has requests of the v2 API, whose data no snapshot holds".into());

@@ -147,6 +147,8 @@ pub struct Report {
     pub later_backup: Option<i64>,
     /// Whether the WAL ends before the result does, so that it cannot show what followed.
     pub is_wal_behind: bool,
+    /// Whether the WAL has writes of the v2 API, which the result lacks.
+    pub has_v2_data: bool,
 }
 
 impl Report {

@@ -345,7 +345,7 @@ pub(crate) fn restore(
     let db = open(source);
     let facts = DatabaseFacts::read(&db).unwrap();
     let bump = bump_by.map(|by| Bump { from: facts.revision, by });
-    let plan = RebuildPlan { founding, target, bump, made_up_leases: &[] };
+    let plan = RebuildPlan { founding, target, bump };
     let rebuilt = rebuild(&read_small(&db).unwrap(), &plan).unwrap();
     datadir::create_dirs(&FileSystem, data_dir).unwrap();
     let disk = FileDisk::create_new(&datadir::db_path(data_dir)).unwrap();

@@ -50,7 +50,7 @@ impl Vault {
         std::fs::write(vault.folder.join("keys.yaml"), keys()?)?;
         let agent = format!(
             "etcd:\n  endpoints: [\"{endpoint}\"]\n  wholeReading: {whole_reading}\nvault:\n  \
-             url: {}\n  encryptionConfig: keys.yaml\nstateDirectory: state\nlog:\n  level: info\n",
+             url: {}\n  encryptionConfig: keys.yaml\nstateDirectory: state\ndrill: null\nlog:\n  level: info\n",
             vault.url()
         );
         std::fs::write(vault.folder.join("agent.yaml"), agent)?;

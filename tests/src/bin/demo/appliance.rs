@@ -24,7 +24,7 @@ pub(crate) async fn run(stage: &Stage) -> Result<Duration> {
         let config = format!(
             "etcd: {{endpoints: [\"{}\"]}}\n\
              vault: {{url: appliance-vault, encryptionConfig: keys.yaml}}\n\
-             revisionLog: {{recoveryPoint: 1s}}\nstateDirectory: {name}/agent\n\
+             revisionLog: {{recoveryPoint: 1s}}\ndrill: false\nstateDirectory: {name}/agent\n\
              run: {{installation: demo, restoreFrom: {{url: vault}}}}\n",
             url(ports.client)
         );

@@ -38,7 +38,7 @@ impl Agent {
         let vault = &site.stores[0];
         let replicas =
             site.stores.get(1).filter(|_| policy.names_replica).map_or("", String::as_str);
-        let window = policy.window.map(|window| format!(", window: {}m", window.minutes));
+        let window = policy.window.map(|window| format!(", window: {}s", window.minutes * 60));
         let window = window.unwrap_or_default();
         let (retention, zone) = match policy.retention {
             None => (String::new(), String::new()),
@@ -53,7 +53,7 @@ impl Agent {
         let mut text = format!(
             "etcd: {{endpoints: ['{endpoint}']{login}}}\n\
              vault: {{url: {vault}, encryptionConfig: keys.yaml, replicas: [{replicas}]}}\n\
-             revisionLog: {{recoveryPoint: 1s{window}}}\n\
+             revisionLog: {{recoveryPoint: 1s{window}}}\ndrill: null\n\
              schedule: {{rounds: '0 0 1 1 *', retryAfter: 1s, longestRetry: 4s{zone}}}\n\
              stateDirectory: {name}\nlisten: 127.0.0.1:{port}\n{retention}"
         );

@@ -68,7 +68,9 @@ impl Cluster {
         let client = client(&etcd);
         let users = Users::read(&client).await;
         let states = vec![model.begin(read(&client).await, users, model.now_ms())];
-        let cluster = Cluster { agents, etcd, client, states, before_restore: None, copy: None };
+        let mut cluster =
+            Cluster { agents, etcd, client, states, before_restore: None, copy: None };
+        cluster.release_locks(model).await;
         cluster.configure(site);
         cluster
     }
@@ -112,6 +114,7 @@ impl Cluster {
         self.client = client(&self.etcd);
         let found = read(&self.client).await;
         self.states = vec![model.begin(found.clone(), Users::read(&self.client).await, from_ms)];
+        self.release_locks(model).await;
         found
     }
 
@@ -178,10 +181,7 @@ impl Cluster {
             let value = word.repeat(LARGE_VALUE_BYTES / word.len()).into();
             let object = Object { key: "/registry/configmaps/default/c0".to_owned(), value };
             drop(contents::put(&self.client, std::iter::once(object), 1).await);
-            let found = read(&self.client).await;
-            if found.revision > model.revision(self.state()) {
-                self.states.push(model.add(self.state(), found, from_ms));
-            }
+            self.observe(model, from_ms).await;
         }
     }
 

@@ -8,6 +8,7 @@
 //! 4. A backup that succeeded opens with the present key file alone ([`keys`]).
 //! 5. Each state that the policy promises is restorable or alarmed ([`nodes`]).
 //! 6. Exit code 0 means the state that was asked for, and a sound vault gives 0 ([`verdict`]).
+//! 7. No watch misses a change without an error, and no key outlives its lease ([`clients`]).
 //!
 //! Without libfaketime it leaves out the steps of the clock, says so and exits with 77.
 
@@ -18,6 +19,7 @@ mod backups;
 mod bucket;
 mod care;
 mod causes;
+mod clients;
 mod cluster;
 mod emptied;
 mod expected;

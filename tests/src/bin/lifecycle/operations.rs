@@ -2,6 +2,7 @@
 
 use crate::agent::Agent;
 use crate::causes::Cause;
+use crate::clients::check_watch;
 use crate::cluster::{self, Cluster};
 use crate::failure::{Checked, fail};
 use crate::life::Life;
@@ -76,6 +77,7 @@ impl Life {
             Action::Hole => self.leave_hole(number).await?,
             Action::RollBack => self.roll_back(number).await?,
             Action::LosePinned => self.lose_pinned().await?,
+            Action::Lock => self.lock(number).await?,
         }
         Ok(())
     }
@@ -132,11 +134,19 @@ impl Life {
             let choice = self.choose(status, 0, kind, number).await?;
             self.restore(&choice, &data_dir, &peer_url, number.is_multiple_of(2)).await
         };
-        if self.while_unchanged(restore).await?.is_some() {
-            self.production.before_restore = Some(self.production.state());
+        let (output, seen) = (self.while_unchanged(restore).await?, self.production.state());
+        if output.is_some() {
+            self.production.before_restore = Some(seen);
             self.note_new_history();
         }
-        self.boot().await
+        self.boot().await?;
+        self.resume_watch(seen, output.filter(|_| number.is_multiple_of(2))).await
+    }
+
+    /// A client has `seen` a state of production, whose data this command has then replaced.
+    async fn resume_watch(&self, seen: usize, output: Option<Output>) -> Checked {
+        let Some(output) = output else { return Ok(()) };
+        check_watch(&self.production.client, &self.model.states[seen].contents, &output).await
     }
 
     /// Starts production's etcd, which must serve a state that it had before.
@@ -156,15 +166,19 @@ impl Life {
         let Some(before) = self.production.before_restore.take() else { return Ok(()) };
         self.kill_etcd().await;
         let data_dir = self.production.data_dir();
-        let command =
-            |more: &[&str]| self.command(&[&["undo", "--data-dir", &data_dir], more].concat());
-        let output = self.change(command, &data_dir, Owed::Result).await?;
+        let (seen, keeps_revision) = (self.production.state(), self.model.states.len() % 3 == 2);
+        let mut args = vec!["undo", "--data-dir", &data_dir];
+        args.extend(keeps_revision.then_some("--bump=none"));
+        let command = |more: &[&str]| self.command(&[&args, more].concat());
+        let output = self.change(command, &data_dir, Owed::Success).await?;
         self.note_new_history();
-        if self.production.boot(&mut self.model).await != self.model.states[before].contents {
+        let found = self.production.boot(&mut self.model).await;
+        let expected = &self.model.states[before].contents;
+        if found.records != expected.records || keeps_revision && found != *expected {
             let text = output.map(|output| output.text).unwrap_or_default();
             return fail("undo does not bring the cluster back", text);
         }
-        Ok(())
+        self.resume_watch(seen, output.filter(|_| !keeps_revision)).await
     }
 
     async fn copy(&mut self) {

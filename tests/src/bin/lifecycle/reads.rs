@@ -1,5 +1,7 @@
 //! The ways to get a state other than a restore: `get` and `vault export`.
 
+use crate::causes::Cause;
+use crate::clients::{check_leases, check_watch};
 use crate::cluster;
 use crate::failure::{Checked, fail};
 use crate::life::Life;
@@ -106,6 +108,15 @@ impl Life {
         let mut etcd = cluster::start_member(self.production.etcd.version(), &data_dir).await;
         let client = cluster::client(&etcd);
         let (found, users) = (cluster::read(&client).await, Users::read(&client).await);
+        check_leases(&client, &found, &output).await?;
+        // An export knows only the revisions that the vault has heard of.
+        if self.is_known
+            && choice.store == 0
+            && !self.has_any(&[Cause::Loss, Cause::Rival, Cause::Promotion])
+        {
+            let seen = &self.model.states[self.production.state()].contents;
+            check_watch(&client, seen, &output).await?;
+        }
         etcd.kill().await;
         self.judge(choice, &output, &self.states_with(&found, &output)?, Some(&users))
     }

@@ -2,6 +2,7 @@
 //! restored member accepts a write.
 
 use crate::causes::Cause;
+use crate::clients::check_leases;
 use crate::cluster;
 use crate::failure::{Checked, fail};
 use crate::life::Life;
@@ -149,8 +150,11 @@ impl Life {
         bumps: bool,
     ) -> Checked<Option<Output>> {
         let flags = choice.flags(self);
-        let mut args = vec!["restore", "--name=default", "--data-dir", data_dir];
-        args.extend(["--peer-url", peer_url, if bumps { "--bump=auto" } else { "--bump=none" }]);
+        // A copy under production's name would be refused while that serves.
+        let name = if peer_url == PEER_URL { "copy" } else { "default" };
+        let mut args = vec!["restore", "--name", name, "--data-dir", data_dir];
+        args.extend(["--peer-url", peer_url]);
+        args.extend((!bumps).then_some("--bump=none"));
         args.extend(flags.iter().map(String::as_str));
         // A new machine's clock can be wrong. It serves only `--time`, a bump, and S3's signatures.
         let may_be_wrong =
@@ -196,6 +200,7 @@ impl Life {
         };
         let client = cluster::client(&etcd);
         let (found, users) = (cluster::read(&client).await, Users::read(&client).await);
+        check_leases(&client, &found, &output).await?;
         let accepted = accepts_write(&etcd, &output).await;
         etcd.kill().await;
         let states = self.states_with(&found, &output)?;

@@ -39,7 +39,8 @@ pub(crate) enum Action {
     RestoreSnapshot,
     /// The same with `--before-delete`, for the last large deletion.
     RestoreBeforeDelete,
-    /// `holdfast undo`: the cluster from before the last restore returns.
+    /// `holdfast undo`: the cluster from before the last restore returns, now and then with
+    /// `--bump none`.
     Undo,
     /// Kills etcd, copies its data directory, and starts it again.
     Copy,
@@ -110,6 +111,8 @@ pub(crate) enum Action {
     RollBack,
     /// Loses the data of a pinned snapshot.
     LosePinned,
+    /// A client takes a lock with a lease, and ends.
+    Lock,
 }
 
 impl Action {
@@ -122,7 +125,7 @@ impl Action {
 /// Rare events: steps that are put between the cluster's usual ones, in this order, and the
 /// percentage of seeds that get them. Each line has random numbers of its own, so a percentage of 0
 /// leaves the other steps of every seed as they are.
-const RARE_EVENTS: [(&[Action], u64); 15] = {
+const RARE_EVENTS: [(&[Action], u64); 16] = {
     use Action::*;
     [
         (&[Configure, Configure, Later], 25),
@@ -140,6 +143,7 @@ const RARE_EVENTS: [(&[Action], u64); 15] = {
         (&[Hole], 12),
         (&[RollBack], 8),
         (&[LosePinned], 6),
+        (&[Lock], 20),
     ]
 };
 
@@ -285,7 +289,7 @@ impl Situation {
             EditFile | LoseFile => 5,
             Configure | Later | PruneByFlags | RotateAsKubernetes | OverwriteKeys => 0,
             Expire | Archive | LoseAny | Fill | Diverge => 0,
-            Users | Gap | Hole | RollBack | LosePinned => 0,
+            Users | Gap | Hole | RollBack | LosePinned | Lock => 0,
         }
     }
 

@@ -3,7 +3,7 @@
 //! They are taken from the head at each commit, so the agent never writes back a policy that
 //! another agent has changed since.
 
-use crate::proto::AgentPolicy;
+use crate::proto::{AgentPolicy, Commit};
 
 /// What an agent takes from the policy that the vault records. The default: nothing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -17,9 +17,11 @@ pub struct Inherited {
 }
 
 impl Inherited {
-    /// The agent's `own` policy with these parts of the `recorded` one.
-    pub fn apply(self, own: &AgentPolicy, recorded: Option<&AgentPolicy>) -> AgentPolicy {
-        let recorded = recorded.unwrap_or(own);
+    /// The agent's `own` policy with these parts of the one that `head` records. If that has none,
+    /// inherited rules are a default that nobody chose, and spare the snapshots that exist.
+    pub fn apply(self, own: &AgentPolicy, head: &Commit) -> AgentPolicy {
+        let first = AgentPolicy { spared_below: head.number + 1, ..own.clone() };
+        let recorded = head.agent_policy.as_ref().unwrap_or(&first);
         let with_rules_of = |rules: &AgentPolicy| AgentPolicy {
             time_zone: if self.zone { recorded } else { own }.time_zone.clone(),
             grace_ms: own.grace_ms.max(if self.grace { recorded.grace_ms } else { 0 }),

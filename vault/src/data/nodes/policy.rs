@@ -14,8 +14,11 @@ use holdfast_policies::zone::Zone;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The window of a revision log for which no node states one.
-pub const DEFAULT_WINDOW: Duration = Duration::from_secs(86_400);
+/// The window of a revision log for which neither a node nor the vault states one.
+pub const DEFAULT_WINDOW: Duration = Duration::from_secs(35 * 86_400);
+
+/// The least that is kept of a window that only the vault states.
+const SHORTEST_INHERITED_WINDOW: Duration = Duration::from_secs(86_400);
 
 /// What a vault promises to keep.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,6 +27,8 @@ pub struct Policy {
     /// The rules for each time zone in which a node counts days; a snapshot stays if any keeps it.
     /// Empty: the head's rules apply, but cannot be used on this machine.
     pub retention: Vec<(Zone, RetentionPolicy)>,
+    /// Snapshots with lower numbers are older than rules that nobody chose, and stay.
+    pub spared_below: u64,
     /// How long condemned objects are kept.
     pub grace: Duration,
     /// The times between two scheduled rounds.
@@ -44,7 +49,9 @@ impl Nodes {
         let everything = Inherited { retention: true, zone: true, grace: true };
         let mut recorded = match &head.agent_policy {
             Some(recorded) if all.is_empty() => recorded.clone(),
-            recorded => everything.apply(&usual.to_proto(), recorded.as_ref()),
+            // A prune by hand, in a vault without agents, has chosen the default.
+            None if all.is_empty() => usual.to_proto(),
+            _ => everything.apply(&usual.to_proto(), head),
         };
         if let Some(zone) = all.iter().find_map(|settings| settings.zone.as_ref()) {
             zone.name().clone_into(&mut recorded.time_zone);
@@ -56,8 +63,10 @@ impl Nodes {
         }
         let grace = all.iter().filter_map(|settings| settings.grace).max();
         let has_log = all.iter().any(|settings| settings.has_log);
+        let is_stated = all.iter().any(|settings| settings.retention.is_some());
         Policy {
             retention: retention(&all, AgentPolicy::from_proto(&recorded)),
+            spared_below: if is_stated { 0 } else { recorded.spared_below },
             grace: grace.unwrap_or(Duration::from_millis(recorded.grace_ms)),
             intervals,
             has_log,
@@ -73,8 +82,9 @@ impl Nodes {
         match stated.map(|window| millis(window.min(longest))) {
             Some(stated_ms) if self.unreadable.is_empty() => Some(stated_ms),
             Some(stated_ms) => recorded_ms.max(Some(stated_ms)),
+            None if recorded_ms.is_none() => has_log.then(|| millis(DEFAULT_WINDOW)),
             // A manual prune of an earlier version records the window of its flag.
-            None => recorded_ms.max(has_log.then(|| millis(DEFAULT_WINDOW))),
+            None => recorded_ms.max(has_log.then(|| millis(SHORTEST_INHERITED_WINDOW))),
         }
     }
 }

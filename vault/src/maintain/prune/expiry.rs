@@ -13,6 +13,7 @@
 use crate::chain::{Chain, ChainError};
 use crate::data::log::{LONGEST_EPOCH, Log, Mark, Place, Run};
 use crate::data::vault::Vault;
+use holdfast_policies::clocks::start_of_span;
 use holdfast_policies::duration::millis;
 
 use super::PruneOptions;
@@ -37,7 +38,22 @@ pub(crate) struct Expiry {
 fn window_start_ms(chain: &Chain, options: &PruneOptions, now_ms: i64) -> Option<i64> {
     let recorded = chain.head().revision_log.as_ref()?.window_ms;
     let window_ms = options.log_window_ms.unwrap_or(recorded);
-    Some(now_ms.saturating_sub(window_ms.max(options.precautions.window_ms.unwrap_or(0))))
+    let window_ms = window_ms.max(options.precautions.window_ms.unwrap_or(0));
+    Some(start_ms(chain, options, (window_ms, now_ms)))
+}
+
+/// When a span began that ends now. A bucket's clock confirms this machine's. A directory has none
+/// of its own, so there the times of the snapshots and epochs must show that the span has passed.
+fn start_ms(chain: &Chain, options: &PruneOptions, (span_ms, now_ms): (i64, i64)) -> i64 {
+    if options.trusts_clock || chain.access().store().local_file("").is_none() {
+        return now_ms.saturating_sub(span_ms);
+    }
+    let epochs = chain.head().log_epochs().iter().map(|epoch| epoch.begun_ms);
+    let snapshots = chain.catalogue().entries().map(|entry| entry.time_ms);
+    let mut times_ms = Vec::from_iter(snapshots.chain(epochs).filter(|time_ms| *time_ms < now_ms));
+    times_ms.push(now_ms);
+    times_ms.sort_unstable();
+    start_of_span(&times_ms, span_ms)
 }
 
 /// A snapshot has a wrong date if that is in the future, or before that of an earlier one.
@@ -100,7 +116,8 @@ async fn kept_ends<'c>(
     now_ms: i64,
 ) -> Result<BTreeMap<&'c [u8], i64>, ChainError> {
     let earlier = options.precautions.earlier.iter().map(|earlier| earlier.retention.lineages);
-    let start_ms = now_ms.saturating_sub(millis(earlier.fold(options.policy.lineages, Ord::max)));
+    let span_ms = millis(earlier.fold(options.policy.lineages, Ord::max));
+    let start_ms = start_ms(chain, options, (span_ms, now_ms));
     let mut kept = BTreeMap::new();
     for run in log.runs() {
         let Some(base) = last_base(chain, &run.listed.lineage_id, options) else { continue };

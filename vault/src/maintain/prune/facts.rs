@@ -183,6 +183,12 @@ fn decide<'e>(
         let theirs = by(&earlier.retention, &earlier.zone, &[earlier.interval()]);
         keep_too(&mut verdicts, &theirs, &KeepReason::EarlierPolicy);
     }
+    let is_spared = |number| {
+        number < options.precautions.spared_below && chain.catalogue().get(number).is_some()
+    };
+    for verdict in verdicts.iter_mut().filter(|verdict| is_spared(verdict.number)) {
+        verdict.keep_anyway(KeepReason::BeforeDefault);
+    }
     verdicts
 }
 

@@ -40,6 +40,8 @@ pub struct Precautions {
     pub window_ms: Option<i64>,
     /// The objects of those that the policy would have kept are not deleted.
     pub forgotten: Vec<CatalogueEntry>,
+    /// Snapshots with lower numbers are kept.
+    pub spared_below: u64,
     /// Whether no commit is deleted.
     pub keeps_commits: bool,
     /// Whether commits below the head's floor stay if the floor's own rules keep them.

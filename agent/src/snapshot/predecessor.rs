@@ -1,0 +1,63 @@
+//! Whether the cluster whose history a newcomer would displace still lives. Unlike the revision
+//! log, these signs also show where only cron jobs write to the vault.
+
+use super::take::MemberSnapshot;
+use super::{Round, RoundError};
+use crate::etcd::survey::client_config;
+use holdfast_api::etcdserverpb::MemberListRequest;
+use holdfast_core::meta::Restored;
+use holdfast_restore::recover::leader::{self, Occupant};
+use holdfast_restore::text;
+use holdfast_vault::Vault;
+use holdfast_vault::proto::{CatalogueEntry, Facts};
+
+impl Round<'_> {
+    /// A sign of life of the cluster that has stored the vault's newest snapshot, if that is
+    /// another one than `taken` is from.
+    #[holdfast_vault::boxed(?Send)]
+    pub(super) async fn sign_of_predecessor(
+        &self,
+        vault: &Vault,
+        taken: &MemberSnapshot,
+    ) -> Result<Option<String>, RoundError> {
+        let (facts, own_id) = (vault.newest_facts().await?, taken.choice.status.cluster_id);
+        if [0, own_id].contains(&facts.etcd_cluster_id) {
+            return Ok(None);
+        }
+        // What this agent has stored itself shows no other writer.
+        let own = self.state.followed.as_ref().and(self.state.snapshot.as_ref());
+        let newest = vault.chain().catalogue().latest();
+        let newest = newest.filter(|newest| own.is_none_or(|own| own.number != newest.number));
+        let restored =
+            taken.content.small_buckets().and_then(|small| Restored::read(small, own_id));
+        match newest.zip(restored).and_then(stored_since) {
+            None => Ok(self.answering_member(&facts, taken).await),
+            sign => Ok(sign),
+        }
+    }
+
+    async fn answering_member(&self, facts: &Facts, taken: &MemberSnapshot) -> Option<String> {
+        let listed = taken.client.cluster().member_list(MemberListRequest::default()).await;
+        let members = listed.map(|list| list.into_inner().members).unwrap_or_default();
+        let mut own = Vec::from_iter(members.into_iter().flat_map(|member| member.client_urls));
+        own.extend(self.config.etcd.endpoints.iter().cloned());
+        let tls = client_config(&self.config.etcd).ok().and_then(|client| client.tls);
+        let found = leader::occupied(&facts.members, &own, tls.as_ref()).await;
+        let is_predecessor = |occupant: &Occupant| match occupant {
+            Occupant::Cluster(Some(id)) => *id == facts.etcd_cluster_id,
+            Occupant::Cluster(None) | Occupant::Closed => true,
+        };
+        let member = found.into_iter().find(|found| is_predecessor(&found.occupant))?;
+        let (name, url) = (member.name.escape_debug(), member.url.escape_debug());
+        Some(format!("its member {name} answers at {url}"))
+    }
+}
+
+/// The restore may have read a replica that lagged, and its machine's clock may have been wrong. So
+/// both the commit and the time must be later.
+fn stored_since((newest, restored): (&CatalogueEntry, Restored)) -> Option<String> {
+    (newest.number > restored.commit && newest.taken_ms > restored.time_ms).then(|| {
+        let (number, time) = (newest.number, text::time(newest.taken_ms));
+        format!("it took snapshot {number} at {time}, after this one was restored")
+    })
+}

@@ -1,0 +1,94 @@
+//! Finds out whether a cluster still serves at the addresses that a backup records.
+
+use futures::future::join_all;
+use holdfast_api::client::{Client, ClientConfig, ClientError, Tls};
+use holdfast_api::etcdserverpb::{Member, StatusRequest};
+use holdfast_policies::outcome::{Caveat, Kind};
+use holdfast_vault::proto::Member as Recorded;
+use tonic::Code;
+use tonic::metadata::MetadataValue;
+
+use super::probe::{MOST_MEMBERS, client_urls, connect, connection, host_and_port};
+use crate::member::plan::PlannedMember;
+
+/// A recorded member's address at which something serves.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Occupied {
+    /// The member's name.
+    pub name: String,
+    /// Its client URL.
+    pub url: String,
+    /// What is there.
+    pub occupant: Occupant,
+}
+
+/// What serves at an address.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Occupant {
+    /// A cluster with a leader, and its id if it tells that without a login.
+    Cluster(Option<u64>),
+    /// A server that does not take this machine's certificate.
+    Closed,
+}
+
+/// Asks the recorded members, except at the `own` client URLs. Members without a leader are left
+/// out. No password is sent, so any server certificate will do.
+pub async fn occupied(members: &[Recorded], own: &[String], tls: Option<&Tls>) -> Vec<Occupied> {
+    let tls = Tls { takes_any_server: true, ..tls.cloned().unwrap_or_else(Tls::unverified) };
+    let login = ClientConfig::new(Vec::<String>::new()).with_tls(tls);
+    let is_own = |url: &String| own.iter().any(|own| host_and_port(own) == host_and_port(url));
+    let ask = async |member: &Recorded| {
+        let (peer_urls, known) = (member.peer_urls.clone(), member.client_urls.clone());
+        let urls = client_urls(&Member { peer_urls, client_urls: known, ..Member::default() });
+        let url = urls.first().filter(|_| !urls.iter().any(is_own))?.clone();
+        let occupant = occupant(&login, &url).await?;
+        Some(Occupied { name: member.name.clone(), url, occupant })
+    };
+    join_all(members.iter().take(MOST_MEMBERS).map(ask)).await.into_iter().flatten().collect()
+}
+
+async fn occupant(login: &ClientConfig, url: &str) -> Option<Occupant> {
+    connect(url).await.ok()?;
+    let client = Client::lazy(connection(login, url)).ok()?;
+    let (member, mut request) = (&client.members()[0], tonic::Request::new(StatusRequest {}));
+    // etcd refuses such a call for lack of a leader before it looks at the login.
+    request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+    let wants_login = |error: &ClientError| {
+        let codes = [Code::InvalidArgument, Code::Unauthenticated, Code::PermissionDenied];
+        error.code().is_some_and(|code| codes.contains(&code))
+    };
+    match member.check("Status", member.maintenance().status(request).await) {
+        Ok(status) => (status.leader != 0)
+            .then(|| Occupant::Cluster(status.header.map(|header| header.cluster_id))),
+        Err(error) if wants_login(&error) => Some(Occupant::Cluster(None)),
+        Err(error) => error.has(holdfast_api::client::Mark::Advised).then_some(Occupant::Closed),
+    }
+}
+
+/// The caveat if `new` takes the place of a recorded member while their cluster may serve. Clients
+/// would then read and write two databases.
+pub async fn second_cluster(
+    new: &PlannedMember,
+    members: &[Recorded],
+    tls: Option<&Tls>,
+) -> Option<Caveat> {
+    let shares = |own: &[String], old: &[String]| {
+        own.iter().any(|own| old.iter().any(|old| host_and_port(own) == host_and_port(old)))
+    };
+    let has_address = |old: &Recorded| shares(&new.peer_urls, &old.peer_urls);
+    members.iter().find(|old| old.name == new.name || has_address(old))?;
+    let others = Vec::from_iter(members.iter().filter(|old| !has_address(old)).cloned());
+    let found = occupied(&others, &new.client_urls, tls).await;
+    let first = found.iter().min_by_key(|it| it.occupant == Occupant::Closed)?;
+    let (name, url) = (first.name.escape_debug(), first.url.escape_debug());
+    let (kind, state) = match first.occupant {
+        Occupant::Cluster(_) => (Kind::SecondCluster, "serves with a leader"),
+        Occupant::Closed => (Kind::ClusterMayServe, "runs, and does not accept a login from here"),
+    };
+    let text = format!(
+        "{name} at {url} {state}, so this member would begin a second cluster beside it. To make it \
+         a member again, run `holdfast recover` or `holdfast join`. To go back to the backup, stop \
+         all members first. For a copy, give another --name and --peer-url"
+    );
+    Some(Caveat::new(kind, text))
+}
