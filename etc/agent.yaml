@@ -22,10 +22,4 @@ vault:
 # Stores this node's CAs, manifests and keys. Remove it outside Kubernetes.
 controlPlane:
 
-# Stores every revision between the hourly snapshots.
-revisionLog:
-
-drill:
-  schedule: "30 4 * * *"
-
 listen: 127.0.0.1:9979

@@ -192,7 +192,7 @@ class Trial:
 
 def run_cuts(options, folder):
     snapshot, failures, table = folder / "objects.db", [], collections.defaultdict(collections.Counter)
-    subprocess.run([HOLDFAST, "vault", "export", "--file", REPOSITORY / "tests/data/k8s/k8s.db.zst", "--to", snapshot],
+    subprocess.run([HOLDFAST, "vault", "export", "--bump=none", "--file", REPOSITORY / "tests/data/k8s/k8s.db.zst", "--to", snapshot],
                    check=True, capture_output=True)
     objects, cuts = values(formats.state(snapshot.read_bytes())), options.cuts
     rows = {ANY: cuts, "in a compaction": cuts * 0.12, "in a defragmentation": cuts * 0.04, "at the end of a defragmentation": cuts * 0.04}

@@ -39,7 +39,9 @@ pub use hooks::{Command, Format, HooksConfig, Receiver};
 pub use object_lock::ObjectLockConfig;
 pub use reference::reference;
 pub use revision_log::RevisionLogConfig;
-pub use run::{RUN_RECORD_FILE, RUN_TAKE_OVER_FILE, Recovery, RestoreFrom, RunConfig};
+pub use run::{
+    RUN_ENDPOINT, RUN_RECORD_FILE, RUN_TAKE_OVER_FILE, Recovery, RestoreFrom, RunConfig,
+};
 pub(crate) use run::{UNCHECKED, is_start_unchecked};
 pub use sections::{
     DrillConfig, EtcdConfig, LogConfig, LogFormat, PruneConfig, ScheduleConfig, Sealing,
@@ -186,7 +188,13 @@ pub struct Config {
     /// Whether the file leaves the log's window to the vault.
     #[serde(skip)]
     pub inherits_window: bool,
-    /// The settings that are not in force, because they have two readings.
+    /// Whether the file leaves out `revisionLog`.
+    #[serde(skip)]
+    pub has_log_by_default: bool,
+    /// Whether it has `revisionLog: null`, which release 0.2.0 takes for on.
+    #[serde(skip)]
+    pub has_null_log: bool,
+    /// The settings that have two readings.
     #[serde(skip)]
     pub ambiguous: Vec<Ambiguous>,
 }
@@ -197,7 +205,11 @@ impl Config {
     /// # Errors
     /// See [`ConfigError`].
     pub fn load(path: &Path) -> Result<Config, ConfigError> {
-        Ok(Config::load_with_added(path)?.0)
+        let mut config = Config::load_with_added(path)?.0;
+        if let Ok(url) = std::env::var(RUN_ENDPOINT) {
+            config.etcd.endpoints = vec![url];
+        }
+        Ok(config)
     }
 
     fn load_with_added(path: &Path) -> Result<(Config, Added), ConfigError> {
@@ -249,9 +261,11 @@ impl Config {
             .map_err(|error| wrong_field(&document, path, &error))?;
         let lacks = |section, name| document.root.field(section).field(name).scalar().is_none();
         config.inherits_window = lacks("revisionLog", "window");
-        config.set_ambiguous_aside(&document.root);
+        config.lengthen_ambiguous(&document.root);
         // A section's name alone, as with its fields commented out, switches nothing off.
-        config.revision_log.take_if(|_| document.spells_null("revisionLog"));
+        config.has_log_by_default = !document.root.has("revisionLog");
+        config.has_null_log = document.spells_null("revisionLog");
+        config.revision_log.take_if(|_| config.has_null_log);
         config.drill.take_if(|_| document.spells_null("drill"));
         config.check().map_err(|(field, reason)| {
             let path = path.to_owned();

@@ -162,8 +162,7 @@ impl Build<'_> {
             "its files no longer give revision {expected}"
         );
         let mark = backups.vault.head().high_water.unwrap_or_default();
-        let served =
-            Served { recorded: mark.revision, recorded_ms: mark.time_ms, ..Served::default() };
+        let served = Served { revision: mark.revision, recorded_ms: mark.time_ms };
         member.build(self.spec(revision, served)?, self.dir).await?;
         let what = if is_exact { "its own data" } else { "a partial salvage of its own data" };
         Ok(format!("{what}, revision {revision}"))

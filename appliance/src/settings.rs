@@ -13,6 +13,9 @@ use holdfast_restore::start::{ClientTls, default_client_urls, is_https, is_loopb
 use holdfast_server::config::variables::{Variables, as_variables, with_absolute_paths};
 use holdfast_server::config::{Config, MemberUrl, flag_of_variable, parse_cluster};
 
+/// The client URL of a member that must not serve the network.
+const LOOPBACK: &str = "http://127.0.0.1:2379";
+
 /// The most members that are asked.
 pub(crate) const MAX_MEMBERS: usize = 32;
 
@@ -30,6 +33,8 @@ pub struct Settings {
     pub(crate) installation: String,
     /// Whether it serves the network without TLS, at a URL that nobody has typed.
     pub(crate) is_open_by_default: bool,
+    /// Replaces the agent's endpoints, if the member serves only there.
+    pub(crate) own_endpoint: Option<&'static str>,
 }
 
 impl Settings {
@@ -38,7 +43,7 @@ impl Settings {
     /// # Errors
     /// One is missing or wrong, or would take a decision away from the members.
     pub fn new(
-        agent: holdfast_agent::Config,
+        mut agent: holdfast_agent::Config,
         connect_kms: ConnectKms,
         flags: &[String],
         variables: &Variables,
@@ -65,6 +70,12 @@ impl Settings {
         let first = || configured.values().next().cloned();
         let installation = agent.run.installation.clone().or_else(first).unwrap_or_default();
         let urls = texts(&server.advertise_client_urls);
+        let own_endpoint = (!has_url && urls == [LOOPBACK]).then_some(LOOPBACK);
+        let own_endpoint =
+            own_endpoint.filter(|_| !agent.etcd.endpoints.iter().any(|url| is_loopback(url)));
+        if let Some(url) = own_endpoint {
+            agent.etcd.endpoints = vec![url.to_owned()];
+        }
         let is_open_by_default =
             !has_url && !is_https(&urls) && !urls.iter().all(|url| is_loopback(url));
         Ok(Settings {
@@ -76,6 +87,7 @@ impl Settings {
             configured,
             installation,
             is_open_by_default,
+            own_endpoint,
         })
     }
 
@@ -136,20 +148,20 @@ fn texts(urls: &[MemberUrl]) -> Vec<String> {
 /// member's own agent could not connect then: backups must go on, so it stays on loopback.
 fn client_urls(peer_urls: &[String], given: &Variables, agent_has_tls: bool) -> Vec<String> {
     let plain = default_client_urls(peer_urls, ClientTls::Unused);
-    if is_https(&plain) || !given.has_client_tls() {
-        return plain;
-    }
-    if agent_has_tls || given.get("ETCD_LISTEN_CLIENT_URLS").is_some() {
+    let (has_tls, listens) =
+        (given.has_client_tls(), given.get("ETCD_LISTEN_CLIENT_URLS").is_some());
+    if has_tls && (agent_has_tls || listens) {
         return default_client_urls(peer_urls, ClientTls::Given);
     }
-    if plain.iter().all(|url| is_loopback(url)) {
+    let is_meant_closed = has_tls || !listens && given.get("ETCD_TRUSTED_CA_FILE").is_some();
+    if !is_meant_closed || is_https(&plain) || plain.iter().all(|url| is_loopback(url)) {
         return plain;
     }
     tracing::error!(
-        "The member has certificates, but `etcd` in the agent's configuration has no TLS, so it \
-         serves only on loopback. Set TLS up there, or give --advertise-client-urls."
+        "The member has certificates, but it or `etcd` in the agent's configuration lacks some for \
+         TLS, so it serves only on loopback. Complete them, or give --advertise-client-urls."
     );
-    vec!["http://127.0.0.1:2379".to_owned()]
+    vec![LOOPBACK.to_owned()]
 }
 
 /// Of a repeated flag the server takes the last, so the defaults come first.
@@ -221,6 +233,7 @@ mod tests {
             ("--auto-tls", true, "https://a:2379"),
             ("--cert-file=c", false, "http://127.0.0.1:2379"),
             ("--cert-file=c --listen-client-urls=http://0.0.0.0:2379", true, "http://a:2379"),
+            ("--client-cert-auth --trusted-ca-file=c", true, "http://127.0.0.1:2379"),
             ("--auto-tls=false", true, "http://a:2379"),
         ] {
             let given = as_variables(&Vec::from_iter(flags.split(' ').map(str::to_owned)));

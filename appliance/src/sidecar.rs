@@ -8,7 +8,7 @@ use crate::context::{Context, describe};
 use crate::process::{RESTART_PAUSE, child};
 use crate::state::{LastRecovery, Record, Server};
 use crate::status::Phase;
-use holdfast_agent::config::RUN_DATA_DIR;
+use holdfast_agent::config::{RUN_DATA_DIR, RUN_ENDPOINT};
 use holdfast_agent::report::hooks;
 use holdfast_agent::report::state::{AgentState, STATE_FILE, StateError};
 use holdfast_vault::Vault;
@@ -78,6 +78,7 @@ async fn run_agent(
     let mut command = Command::from(child()?);
     command.arg("agent").arg("--config").arg(&context.settings.agent.path);
     command.env(RUN_DATA_DIR, &context.settings.server.data_dir);
+    command.envs(context.settings.own_endpoint.map(|url| (RUN_ENDPOINT, url)));
     let agent = running.insert(command.env_remove("NOTIFY_SOCKET").spawn()?);
     if let Some(id) = agent.id() {
         // If memory runs out, the kernel should choose the agent. A sandbox may refuse.

@@ -10,12 +10,6 @@ vault:
   url: /vault/etcd
   encryptionConfig: encryption.yaml
 
-# Stores every revision between the hourly snapshots.
-revisionLog:
-
-drill:
-  schedule: "30 4 * * *"
-
 run:
   # Whose vault it is. Give each copy of this folder another name.
   installation: compose/holdfast

@@ -145,7 +145,7 @@ mod tests {
             let mut true_ms = vec![0];
             pauses_ms.iter().for_each(|pause| true_ms.push(true_ms[true_ms.len() - 1] + pause));
             let shift = |index| if index > at % pauses_ms.len() { jump_ms } else { 0 };
-            let shown_ms = Vec::from_iter(true_ms.iter().zip(0..).map(|(ms, index)| ms + shift(index)));
+            let shown_ms = Vec::from_iter(true_ms.iter().zip(0..).map(|(ms, n)| ms + shift(n)));
             let (start_ms, now_ms) = (start_of_span(&shown_ms, span_ms), true_ms[pauses_ms.len()]);
             for (shown_ms, true_ms) in shown_ms.into_iter().zip(true_ms) {
                 proptest::prop_assert!(shown_ms > start_ms || now_ms - true_ms >= span_ms);

@@ -164,7 +164,7 @@ async fn older_revision_is_restored_and_undone() {
     assert!(report.counts.trimmed > 0);
     let running = Running::start(any_etcd(), &source_dir, ports).await;
     assert_eq!(running.all(0).await, (then, middle));
-    assert!(running.leases().await.contains(&(0x77, 3600)));
+    assert!(running.leases().await.contains(&(0x77, 10)));
     running.stop().await;
 
     let undone = undo(&Place::inspect(&source_dir).unwrap(), &mut DurableOps, NOW).unwrap();

@@ -36,8 +36,8 @@ pub(crate) struct BackupArguments {
     #[command(flatten)]
     packs: creation::PacksArgument,
     /// Back up this cluster although the vault holds the history of another one, or is a copy. The
-    /// old history stays restorable. If the history is the same, give up the fallback chains that the cluster
-    /// may not continue
+    /// old history stays restorable. If the history is the same, give up the fallback chains that
+    /// the cluster may not continue
     #[arg(long)]
     take_over: bool,
     /// The agent's configuration [default: /etc/holdfast/agent.yaml] [env: HOLDFAST_CONFIG]

@@ -49,7 +49,7 @@ pub(super) fn cluster_name(given: Option<&str>, config: &Config) -> anyhow::Resu
     }
 }
 
-async fn is_empty(place: &VaultPlace) -> anyhow::Result<bool> {
+pub(super) async fn is_empty(place: &VaultPlace) -> anyhow::Result<bool> {
     Ok(place.address.is_missing_folder() || !place.store(false)?.exists(ROOT_NAME).await?)
 }
 

@@ -14,6 +14,7 @@ use clap::Args;
 use holdfast_agent::Config;
 use holdfast_agent::etcd::survey::client_config;
 use holdfast_api::client::{Pem, Tls};
+use holdfast_core::meta::Restored;
 use holdfast_core::versions::EtcdVersion;
 use holdfast_policies::outcome::{Failure, Outcome};
 use holdfast_restore::node::Node;
@@ -104,12 +105,7 @@ pub(crate) fn run(arguments: &RestoreArguments, outcome: &Outcome) -> anyhow::Re
         let known = facts.members.iter().flat_map(|old| &old.client_urls);
         check_peer_urls(&member.peer_urls, &member.client_urls, known)?;
         print_origin(&member);
-        let mut place = Place::inspect(&member.data_dir)?;
-        place.check_level()?;
-        if let Some(wal_dir) = &member.wal_dir {
-            place = place.with_log_dir(wal_dir)?;
-        }
-        let host = Host::inspect(place, now_ms())?;
+        let host = Host::inspect(place_of(&member.data_dir, member.wal_dir.as_deref())?, now_ms())?;
         let snapshot = PlannedSnapshot {
             vault: vault.store().address(),
             selected: &selected,
@@ -118,8 +114,12 @@ pub(crate) fn run(arguments: &RestoreArguments, outcome: &Outcome) -> anyhow::Re
             size: state.size(),
         };
         let mut request = request(arguments, member, &selected).await?;
-        request.newest_commit =
-            Some(if vault.store().is_temporary() { 0 } else { vault.head().number });
+        let commit = if vault.store().is_temporary() { 0 } else { vault.head().number };
+        request.restored = Some(Restored {
+            vault: Some(vault.access().cluster().to_string()),
+            moment: Some((commit, host.now_ms)),
+            ..Restored::default()
+        });
         let plan = outcome.take(RestorePlan::make(&snapshot, &request, &host)?);
         let tls = client_tls(&request.tls, config.as_ref());
         outcome.extend(leader::second_cluster(&plan.member, &facts.members, tls.as_ref()).await);
@@ -144,6 +144,15 @@ pub(crate) fn run(arguments: &RestoreArguments, outcome: &Outcome) -> anyhow::Re
             print(report, source.verbose);
         });
         Ok(Document::object(json!({"plan": plan, "result": report})).failed_with(ended.err()))
+    })
+}
+
+fn place_of(data_dir: &Path, wal_dir: Option<&Path>) -> anyhow::Result<Place> {
+    let place = Place::inspect(data_dir)?;
+    place.check_level()?;
+    Ok(match wal_dir {
+        Some(wal_dir) => place.with_log_dir(wal_dir)?,
+        None => place,
     })
 }
 
@@ -205,7 +214,7 @@ async fn request(
         target,
         bump: arguments.bump,
         prove_hash: !arguments.skip_hash,
-        newest_commit: None,
+        restored: None,
         export_flags,
     })
 }

@@ -92,6 +92,7 @@ impl SalvageArguments {
         let Some(to) = &self.to else { return Ok(()) };
         let is_file = matches!(Destination::inspect(to)?, Destination::File(_));
         ensure!(is_file, Failure::Refused.because("--to needs the name of a new file"));
+        super::place::check_outside(to, &[])?;
         let folder = std::path::absolute(to)?.with_file_name("").canonicalize();
         let folder = folder.with_context(|| format!("cannot write {}", to.display()))?;
         for input in [&self.path].into_iter().chain(&self.wal_dir) {

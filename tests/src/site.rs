@@ -231,20 +231,21 @@ impl Site {
         let data_dir = self.path(name);
         let to = text(&data_dir);
         let target = holdfast_peers::storage_version(target);
-        let fixed = ["restore", "--name", "default", "--data-dir", &to, "--target", target];
+        let fixed = ["restore", "--name", "copy", "--data-dir", &to, "--target", target];
         let url = ["--peer-url", "http://127.0.0.1:2380"];
         let own = if more.contains(&"--peer-url") { &[][..] } else { &url[..] };
         self.succeed(&self.on_vault(&[&fixed[..], own, more].concat())).await;
         data_dir
     }
 
-    /// Exports the latest snapshot as a plain etcd snapshot file.
+    /// Exports the latest snapshot as a plain etcd snapshot file, with its revision.
     ///
     /// # Panics
     /// The command fails.
     pub async fn export(&self, name: &str) -> PathBuf {
         let file = self.path(name);
-        self.succeed(&self.on_vault(&["vault", "export", "--to", &text(&file)])).await;
+        self.succeed(&self.on_vault(&["vault", "export", "--bump=none", "--to", &text(&file)]))
+            .await;
         file
     }
 

@@ -13,12 +13,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::sync::Arc;
 
-const TO: &str = "--to vault --keys keys.yaml";
-const FROM: &str = "--from vault --keys keys.yaml";
+pub(crate) const TO: &str = "--to vault --keys keys.yaml";
+pub(crate) const FROM: &str = "--from vault --keys keys.yaml";
 
 /// A user in the directory of a site.
 pub(crate) struct User {
-    site: Site,
+    pub(crate) site: Site,
     variables: Vec<(&'static str, String)>,
 }
 
@@ -27,7 +27,7 @@ impl User {
         User { site: Site::on_disk(), variables: vec![("ETCDCTL_ENDPOINTS", etcd.endpoint())] }
     }
 
-    fn command(&self, line: &str) -> Command {
+    pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = holdfast_tests::holdfast::command(&Vec::from_iter(line.split(' ')));
         command.current_dir(self.site.path("")).env("XDG_STATE_HOME", self.site.path("user"));
         command.env_remove("COLUMNS").envs(self.variables.clone());
@@ -69,7 +69,10 @@ async fn only_init_creates_a_vault_or_a_key_and_it_overwrites_nothing() {
 
     fs::remove_dir_all(path("new")).unwrap();
     user.expect(line, 1, "is no longer at");
-    user.expect(&format!("{line} --init"), 0, "Note: the vault that earlier backups used");
+    let refusal = user.expect(&format!("{line} --init"), 1, "is no longer at");
+    let forget = refusal.split_once("first run: ").unwrap().1;
+    holdfast_peers::run(Command::new("sh").args(["-c", forget]));
+    user.expect(&format!("{line} --init"), 0, "Created a vault");
     assert_eq!(fs::read(path("new.yaml")).unwrap(), key);
 }
 
@@ -114,7 +117,9 @@ async fn the_users_state_notices_a_vault_that_was_rolled_back() {
     let etcd = Etcd::start(any_etcd()).await;
     let user = User::of(&etcd);
     user.expect(&format!("backup {TO} --init"), 0, "snapshot 2");
-    user.expect(&format!("vault copy {FROM} --to old"), 0, "");
+    holdfast_peers::run(
+        Command::new("cp").args(["-a", "vault", "old"]).current_dir(user.site.path("")),
+    );
     user.expect(&format!("backup {TO}"), 0, "snapshot 3");
     fs::remove_dir_all(user.site.path("vault")).unwrap();
     fs::rename(user.site.path("old"), user.site.path("vault")).unwrap();
@@ -131,9 +136,6 @@ async fn the_same_tls_flags_give_a_backup_and_a_daemon_that_ignores_variables() 
     user.expect(&format!("backup {flags}"), 1, "certificate");
     user.variables.push(("ETCDCTL_CACERT", pki.ca().display().to_string()));
     user.expect(&format!("backup {flags} --dial-timeout 30500ms --command-timeout=2m"), 0, "");
-
-    let member = "--name a --data-dir data --peer-url http://127.0.0.1:2380";
-    user.expect(&format!("restore {FROM} {member} --dry-run"), 0, "NO TLS");
 
     let init = format!("config init --config agent.yaml {flags}");
     user.expect(&init, 0, "holdfast agent --config agent.yaml");
@@ -197,7 +199,7 @@ async fn a_backup_with_flags_leaves_an_agents_policy_deadlines_and_replica_alone
     assert!(deadline(&user).is_some());
     let plan = user.expect(&format!("vault prune {FROM} --dry-run"), 0, "the newest 100");
     assert!(!plan.contains("hourly"), "{plan}");
-    user.expect(&format!("config init --config new.yaml {TO}"), 0, "records another policy");
+    user.expect(&format!("config init --config new.yaml {TO}"), 0, "Wrote new.yaml");
 
     reconfigure(&user.site, "[replica]", "[./vault]");
     let log = user.expect("backup --config agent.yaml", 0, "this is the vault itself");
@@ -219,7 +221,7 @@ async fn every_reader_takes_a_file_and_fits_the_terminal() {
         ("diff @2 now", 1, "~ /colour"),
         ("snapshots", 0, "never"),
         ("vault export --to copy.db", 0, "copy.db"),
-        ("restore --name default --data-dir data --peer-url http://127.0.0.1:2380", 0, "Restored"),
+        ("restore --name copy --data-dir data --peer-url http://127.0.0.1:2380", 0, "Restored"),
     ] {
         user.expect(&format!("{line} --file s.db"), code, words);
     }

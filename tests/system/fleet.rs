@@ -167,8 +167,12 @@ async fn a_silent_store_delays_only_its_own_line() {
     assert!(!late.succeeded && late.out.contains("could not be read within 1s"), "{}", late.out);
 }
 
+/// Makes a copy that counts as a second vault.
 async fn copy(site: &Site, target: &Site) {
     site.succeed(&site.on_vault(&["vault", "copy", "--to", target.url()])).await;
+    files(&target.path("vault"), "/replica")
+        .keys()
+        .for_each(|mark| std::fs::remove_file(mark).unwrap());
 }
 
 async fn add_replica(site: &Site, replica: &Site) {

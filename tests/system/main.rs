@@ -14,6 +14,7 @@ mod console;
 mod containers;
 mod contested;
 mod daemon;
+mod defaults;
 mod endpoints;
 mod etcd_3_4;
 mod failures;

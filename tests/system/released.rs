@@ -186,7 +186,7 @@ async fn a_released_vault_and_state_go_on_with_a_revision_log() {
     let address = format!("127.0.0.1:{}", free_ports().client);
     let config = old.config("agent.yaml", &address);
     let text = std::fs::read_to_string(&config).unwrap();
-    std::fs::write(&config, text + "revisionLog:\n  recoveryPoint: 1s\n").unwrap();
+    std::fs::write(&config, text + "revisionLog: {recoveryPoint: 1s, window: 1d}\n").unwrap();
     let _agent =
         Running(command(&["agent", "--config", &config]).stderr(Stdio::null()).spawn().unwrap());
     let shows = |sample| page(&address, "/metrics").is_some_and(|page| page.contains(sample));

@@ -188,7 +188,8 @@ async fn export_to_a_pipe_equals_the_exported_file() {
     let file = site.export("file.db").await;
     let piped = site.path("piped.db");
     for to in ["-", "/dev/stdout"] {
-        let mut command = site.command(&site.on_vault(&["vault", "export", "--to", to]));
+        let mut command =
+            site.command(&site.on_vault(&["vault", "export", "--bump=none", "--to", to]));
         command.current_dir(site.path("state")).stderr(Stdio::null());
         command.stdout(std::fs::File::create(&piped).unwrap());
         assert!(Command::from(command).status().await.unwrap().success(), "{to}");

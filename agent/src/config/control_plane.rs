@@ -6,7 +6,7 @@ use holdfast_restore::control_plane::files::{Disk, Files, absolute, resolve};
 use holdfast_vault::format::{check_files, is_plain_path};
 use holdfast_vault::proto::NodeFiles;
 use serde::{Deserialize, Deserializer};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Which files of this node are stored.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -58,7 +58,13 @@ impl Config {
     /// What to store of this node, with the secrets that must stay out as they are now.
     pub fn wanted_files(&self) -> Option<Wanted> {
         let (section, etcd) = (self.control_plane.as_ref()?, &self.etcd);
-        let plain = |paths: &[String]| paths.iter().map(|path| resolve("/", path)).collect();
+        let plain = |paths: &[String]| Vec::from_iter(paths.iter().map(|path| resolve("/", path)));
+        // An entry may name a file where the container has it.
+        let on_node = |entry: String| {
+            let below =
+                section.root.as_ref().and_then(|root| Path::new(&entry).strip_prefix(root).ok());
+            below.map_or_else(|| entry.clone(), |below| format!("/{}", below.display()))
+        };
         let keys = self.vault.encryption_config.as_ref();
         let mut hooks = self.hooks.clone();
         let named = [&etcd.ca_file, &etcd.cert_file, &etcd.key_file, &etcd.password_file];
@@ -73,7 +79,7 @@ impl Config {
             host: machine::host(),
             node: section.node.clone(),
             paths: plain(&section.paths),
-            exclude: plain(&section.exclude),
+            exclude: plain(&section.exclude).into_iter().map(on_node).collect(),
             agent_files: [&self.path].into_iter().chain(named).map(|path| absolute(path)).collect(),
             key_file: key_file.unwrap_or_default().to_vec().into(),
             credentials: self.vault.credentials.environment().secrets(),

@@ -4,6 +4,8 @@ use super::Size;
 use serde::Deserialize;
 use std::time::Duration;
 
+pub(super) const LONGEST_WINDOW: Duration = Duration::from_secs(400 * 86_400);
+
 /// How the revisions between snapshots are kept.
 #[derive(Debug, Clone, Copy, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
@@ -44,7 +46,7 @@ impl RevisionLogConfig {
         if !(1..=600).contains(&self.recovery_point.as_secs()) {
             return Err(("revisionLog.recoveryPoint", "1s to 10m".to_owned()));
         }
-        if !(60..=400 * 86_400).contains(&self.window.as_secs()) {
+        if !(60..=LONGEST_WINDOW.as_secs()).contains(&self.window.as_secs()) {
             return Err((
                 "revisionLog.window",
                 "1min to 400d; above 35d the vault must pack its log".to_owned(),

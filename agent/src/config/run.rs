@@ -46,6 +46,8 @@ pub struct RestoreFrom {
     pub cluster_id: Option<String>,
 }
 
+/// `holdfast run` replaces its agent's endpoints by the one in this variable, if it has to.
+pub const RUN_ENDPOINT: &str = "HOLDFAST_RUN_ENDPOINT";
 /// In the data directory of `holdfast run`: what the member remembers, in JSON.
 #[doc(hidden)]
 pub const RUN_RECORD_FILE: &str = "holdfast-run.json";

@@ -31,7 +31,7 @@ fn the_smallest_file_gets_the_defaults() {
     assert_eq!(config.agent_policy().retention, RetentionPolicy::default());
     assert_eq!(config.prune.grace, Duration::from_secs(72 * 3600));
     assert_eq!(config.rounds("cp-1").line(), "@hourly");
-    assert!(config.drill.is_none() && config.listen.is_none());
+    assert!(config.drill.is_some() && config.revision_log.is_some() && config.listen.is_none());
     assert!(config.rounds("cp-1").jitter() < Duration::from_secs(600));
 }
 
@@ -61,6 +61,38 @@ fn clusters_and_machines_start_their_rounds_at_different_times() {
     // start at the same second.
     assert_ne!(jitter(SMALL, "cp-1"), jitter(SMALL, "cp-2"));
     assert_eq!(jitter(SMALL, "cp-2"), jitter(SMALL, "cp-2"));
+}
+
+#[test]
+fn only_false_or_a_written_null_switches_the_log_or_the_drills_off() {
+    let on = ["", " # null", " {}", " true", " 'yes'"].map(|value| (value, true));
+    let off = [" false", " off", " null", " ~", " NULL # no"].map(|value| (value, false));
+    for (value, is_on) in on.into_iter().chain(off) {
+        for end in ["\n", "\r\n"] {
+            let config = parse(&format!("{SMALL}revisionLog:{value}{end}drill:{value}")).unwrap();
+            assert_eq!(
+                [config.revision_log.is_some(), config.drill.is_some()],
+                [is_on; 2],
+                "{value}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_time_that_may_be_months_stops_the_prune_and_other_nodes_hear_of_the_longer_one() {
+    for (line, field) in [
+        ("retention: {within: 2m}", "retention.within"),
+        ("retention: {daily: 1, lineages: 2m}", "retention.lineages"),
+        ("revisionLog: {window: 2m}", "revisionLog.window"),
+    ] {
+        let config = parse(&format!("{SMALL}{line}")).unwrap();
+        assert!(!config.prune.enabled && config.prune_obstacle().unwrap().contains(field));
+        let in_days = parse(&format!("{SMALL}{}", line.replace("2m}", "62d}"))).unwrap();
+        assert_eq!(config.node(1).settings, in_days.node(1).settings, "{line}");
+        let clear = parse(&format!("{SMALL}{}", line.replace("m}", "min}"))).unwrap();
+        assert!(clear.prune.enabled && clear.ambiguous.is_empty(), "{line}");
+    }
 }
 
 #[test]
@@ -140,8 +172,8 @@ fn a_mistake_is_reported_with_its_place_and_a_valid_value() {
         ("prune: {enabled: perhaps}", "true or false"),
         ("retention: {daily: \"7\"}", "without quotes: 7"),
         ("schedule: {timeZone: }", "remove the line"),
-        ("drill: {directory: /drills}", "schedule: this field is missing"),
-        ("drill: true", "schedule"),
+        ("drill: daily", "schedule"),
+        ("drill: false\nlisten: example.com", "127.0.0.1:9979"),
         ("shutdown_grace: 10s", "did you mean shutdownGrace?"),
         ("surprise: 1", "the fields are etcd, vault"),
         ("stateDirectory: twice", "twice"),
@@ -252,7 +284,7 @@ fn a_contradiction_names_the_field() {
         ("encryption.yaml", "e\n  compressionLevel: 22", "vault.compressionLevel"),
         ("encryption.yaml", "e\n  sensitivePrefixes: ['']", "vault.sensitivePrefixes"),
         ("encryption.yaml", "e\n  uploadLimit: 1KiB", "vault.uploadLimit"),
-        ("state\n", "state\nprune: {grace: 5m}\n", "prune.grace"),
+        ("state\n", "state\nprune: {grace: 5min}\n", "prune.grace"),
         ("state\n", "state\nschedule: {jitter: 2d}\n", "schedule.jitter"),
         ("state\n", "state\nschedule: {longestRetry: 1s}\n", "schedule.longestRetry"),
     ] {

@@ -1,11 +1,13 @@
 //! Settings that say how long data is kept, and whose `m` may be meant as months.
 //!
 //! Checks and reloads refuse them. An upgrade must stop no backups, so an agent that starts with
-//! one takes it as left out, deletes nothing, and raises an alarm.
+//! one deletes nothing, and raises an alarm.
 
 use super::Config;
+use super::revision_log::LONGEST_WINDOW;
 use holdfast_policies::document::Node;
 use holdfast_policies::duration;
+use std::time::Duration;
 
 const FIELDS: [&str; 5] = [
     "retention.within",
@@ -25,18 +27,26 @@ pub struct Ambiguous {
 }
 
 impl Config {
-    /// Finds them in the file, and withdraws them. A lock cannot be taken back, so its period stays
-    /// in minutes.
-    pub(super) fn set_ambiguous_aside(&mut self, file: &Node) {
+    /// Finds them in the file. The prunes of other nodes go on, so those are told the longer reading.
+    /// A lock cannot be taken back, so its period stays in minutes.
+    pub(super) fn lengthen_ambiguous(&mut self, file: &Node) {
+        let as_months = |span: Duration| span.saturating_mul(31 * 24 * 60).min(duration::LONGEST);
         for field in FIELDS {
             let value = field.split('.').fold(file, Node::field).scalar();
             let Some(Err(error)) = value.map(duration::parse_retention) else { continue };
             self.ambiguous.push(Ambiguous { field, reason: error.to_string() });
             self.prune.enabled = false;
-            match field {
-                "retention.within" | "retention.lineages" => self.retention = None,
-                "revisionLog.window" => self.inherits_window = true,
-                "prune.grace" => self.prune.grace = super::defaults::prune_grace(),
+            match (field, &mut self.retention, &mut self.revision_log) {
+                ("retention.within", Some(rules), _) => rules.within = rules.within.map(as_months),
+                ("retention.lineages", Some(rules), _) => {
+                    rules.lineages = as_months(rules.lineages);
+                }
+                ("revisionLog.window", _, Some(log)) => {
+                    log.window = as_months(log.window).min(LONGEST_WINDOW);
+                }
+                ("prune.grace", ..) => {
+                    self.prune.grace = self.prune.grace.max(super::defaults::prune_grace());
+                }
                 _ => {}
             }
         }

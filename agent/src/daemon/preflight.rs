@@ -20,6 +20,7 @@ use holdfast_restore::control_plane::files::{FileSet, Files};
 use holdfast_restore::control_plane::layout::Layout;
 use holdfast_vault::keys::{EncryptionConfig, ProviderConfig, read_encryption_config};
 use holdfast_vault::nodes;
+use holdfast_vault::store::Address;
 use holdfast_vault::store::doctor::{self, Purpose, Verdict};
 use holdfast_vault::vault::Vault;
 use holdfast_vault::{Store, VaultError};
@@ -113,12 +114,32 @@ pub fn on_this_machine(config: &Config) -> Vec<Finding> {
     findings.extend(config.wanted_files().map(|wanted| node_files(&wanted)));
     findings.extend(shared_key_file(config));
     findings.extend(missing_paths(config));
+    findings.extend(against_state(config));
     let ambiguous = config.ambiguous.iter();
     findings.extend(ambiguous.map(|it| Finding::fail(it.field, &it.reason, "correct the unit")));
     if let Ok(Some(server)) = config.server_binary() {
         findings.push(program("run.serverBinary", &server, "install it, or remove the field"));
     }
     findings
+}
+
+/// Compares the file with what this node has done before.
+fn against_state(config: &Config) -> Vec<Finding> {
+    let state = AgentState::load(&config.state_directory).unwrap_or_default();
+    let has_logged = state.followed.is_some_and(|followed| followed.epoch > 0);
+    let null_log = (config.has_null_log && has_logged).then(|| {
+        let detail = "null switches off the revision log, which this node has recorded";
+        Finding::warn("revisionLog", detail, "remove the line to keep it, or write false")
+    });
+    let is_gone = |address: &Address| {
+        matches!(address, Address::Local(folder) if !folder.join("c").exists())
+            && state.witness.is_some()
+    };
+    let gone = config.vault.address().ok().filter(is_gone).map(|address| {
+        let detail = format!("this node has backed up before, but {address} has no vault");
+        Finding::fail("vault.url", detail, "mount its disk, or correct the address")
+    });
+    null_log.into_iter().chain(gone).collect()
 }
 
 /// Checks the paths that no other check opens.

@@ -176,8 +176,12 @@ struct Started {
 impl Started {
     async fn with(config: &Config, parts: &Parts, lock: &Arc<Lock>) -> Result<Started, AgentError> {
         let (metrics, registry) = Metrics::new();
-        let (context, guard, state) =
-            prepare(config.clone(), lock.clone(), parts.connect_kms.clone(), metrics)?;
+        let (context, guard, state) = prepare(
+            (config.clone(), Mode::Daemon),
+            lock.clone(),
+            parts.connect_kms.clone(),
+            metrics,
+        )?;
         set_outage(&context.shared, "configuration", config.prune_obstacle());
         let cycle = Cycle::new(Settings::of(config, &context.machine), state.run_history());
         let daemon = Daemon::new(context, parts.drill.clone(), parts.reload.clone(), cycle, guard);
@@ -282,7 +286,8 @@ async fn run_once(
         }
         taken => taken?,
     };
-    let (context, _guard, state) = prepare(config, lock.into(), parts.connect_kms, metrics)?;
+    let (context, _guard, state) =
+        prepare((config, Mode::Once), lock.into(), parts.connect_kms, metrics)?;
     let mut worker = Worker::for_one_round(context.clone(), parts.drill);
     worker.request = Some(request);
     let outcome = one_round(&context, &mut worker, state.run_history(), &mut terminate).await;
@@ -413,7 +418,7 @@ async fn tend_stores(context: &Context, worker: &mut Worker) -> Vec<String> {
 
 /// Reads the state from the directory that `lock` holds.
 fn prepare(
-    config: Config,
+    (mut config, mode): (Config, Mode),
     lock: Arc<Lock>,
     connect: ConnectKms,
     metrics: Metrics,
@@ -422,6 +427,12 @@ fn prepare(
         tracing::warn!("The key file is not private: {text}.");
     }
     let mut state = AgentState::load(&config.state_directory)?;
+    if mode == Mode::Daemon {
+        state.has_logged_by_default = config.has_log_by_default;
+    } else if config.has_log_by_default && !state.has_logged_by_default {
+        // Backups from cron must not make `status` expect a daemon.
+        config.revision_log = None;
+    }
     if let Some(failure) = state.drill_failure.take_if(|_| config.drill.is_none()) {
         tracing::warn!(
             %failure,

@@ -152,6 +152,9 @@ pub struct AgentState {
     /// A number that tells its problems from those of other agents; 0: none yet.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub agent_id: u64,
+    /// Whether a daemon has started here that records the revision log by default.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub has_logged_by_default: bool,
     /// Counts the passed drills, to choose what each proves beside the newest state.
     #[serde(default)]
     pub drill_turn: u32,

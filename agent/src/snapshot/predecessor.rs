@@ -5,7 +5,6 @@ use super::take::MemberSnapshot;
 use super::{Round, RoundError};
 use crate::etcd::survey::client_config;
 use holdfast_api::etcdserverpb::MemberListRequest;
-use holdfast_core::meta::Restored;
 use holdfast_restore::recover::leader::{self, Occupant};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
@@ -28,9 +27,8 @@ impl Round<'_> {
         let own = self.state.followed.as_ref().and(self.state.snapshot.as_ref());
         let newest = vault.chain().catalogue().latest();
         let newest = newest.filter(|newest| own.is_none_or(|own| own.number != newest.number));
-        let restored =
-            taken.content.small_buckets().and_then(|small| Restored::read(small, own_id));
-        match newest.zip(restored).and_then(stored_since) {
+        let moment = taken.restored().and_then(|restored| restored.moment);
+        match newest.zip(moment).and_then(stored_since) {
             None => Ok(self.answering_member(&facts, taken).await),
             sign => Ok(sign),
         }
@@ -55,8 +53,8 @@ impl Round<'_> {
 
 /// The restore may have read a replica that lagged, and its machine's clock may have been wrong. So
 /// both the commit and the time must be later.
-fn stored_since((newest, restored): (&CatalogueEntry, Restored)) -> Option<String> {
-    (newest.number > restored.commit && newest.taken_ms > restored.time_ms).then(|| {
+fn stored_since((newest, (commit, time_ms)): (&CatalogueEntry, (u64, i64))) -> Option<String> {
+    (newest.number > commit && newest.taken_ms > time_ms).then(|| {
         let (number, time) = (newest.number, text::time(newest.taken_ms));
         format!("it took snapshot {number} at {time}, after this one was restored")
     })

@@ -59,6 +59,7 @@ impl Recognition {
     ) -> Result<String, RoundError> {
         let mut evidence =
             Evidence { shared_through: fork, difference: Some(reason), ..self.evidence };
+        evidence.is_copy |= is_made_of_vault(vault, taken).await?;
         let (mut relation, mut reason) = history::compare(&evidence);
         if relation != Relation::Forked {
             if !taken.is_whole() {
@@ -88,6 +89,20 @@ impl Recognition {
             _ => Err(RoundError::Unrelated { reason }),
         }
     }
+}
+
+/// Whether Holdfast has made the cluster of this vault's data, or of a member that the vault has
+/// backed up. All its keys may have been overwritten since.
+async fn is_made_of_vault(vault: &Vault, taken: &MemberSnapshot) -> Result<bool, RoundError> {
+    let Some(restored) = taken.restored() else { return Ok(false) };
+    let newest = vault.newest_facts().await?;
+    if newest.etcd_cluster_id == restored.cluster_id {
+        return Ok(false);
+    }
+    // A member that has lost its data begins again under its old cluster id.
+    let has_keys = taken.content.source().facts().key_count * 2 > newest.key_count;
+    let is_former = has_keys && restored.former_cluster_id == Some(newest.etcd_cluster_id);
+    Ok(is_former || restored.vault == Some(vault.access().cluster().to_string()))
 }
 
 /// The newest state that can be read, with the log; empty if there is none.

@@ -23,6 +23,7 @@ use crate::stop::{Stop, StopOnDrop};
 use holdfast_api::client::Client;
 use holdfast_api::etcdserverpb::SnapshotRequest;
 use holdfast_bolt::Db;
+use holdfast_core::meta::Restored;
 use holdfast_restore::spool::{Spool, SpoolWriter};
 use holdfast_vault::proto::HashKv;
 use holdfast_vault::snapshot::Source;
@@ -61,15 +62,6 @@ pub(super) enum Content {
 }
 
 impl Content {
-    /// The member's buckets other than `key`, if it has sent them.
-    pub(super) fn small_buckets(&self) -> Option<&holdfast_core::buckets::SmallBuckets> {
-        match self {
-            Content::Whole(spooled) => Some(&spooled.scan.small),
-            Content::Changes(changed) => Some(&changed.answered.answer.small),
-            Content::Log(_) => None,
-        }
-    }
-
     /// The source that the vault reads.
     pub(super) fn source(&self) -> Box<dyn Source> {
         match self {
@@ -140,6 +132,16 @@ impl MemberSnapshot {
     /// Whether the cluster was given its data: each revision of its own takes a raft entry.
     pub(super) fn was_restored(&self) -> bool {
         self.content.source().facts().raft_index < self.revision.unsigned_abs()
+    }
+
+    /// What Holdfast has noted when it made this cluster.
+    pub(super) fn restored(&self) -> Option<Restored> {
+        let small = match &self.content {
+            Content::Whole(spooled) => &spooled.scan.small,
+            Content::Changes(changed) => &changed.answered.answer.small,
+            Content::Log(_) => return None,
+        };
+        Restored::read(small, self.choice.status.cluster_id)
     }
 
     /// A snapshot with this content.

@@ -204,8 +204,7 @@ impl Choice {
             format!("{}{last}", request.command(&Vec::from_iter(words)))
         };
         let file = format!("revision-{}.db", point.revision);
-        let member =
-            " --name default --peer-url http://localhost:2380 --data-dir default.etcd --dry-run";
+        let member = " --name copy --peer-url http://localhost:2380 --data-dir copy.etcd --dry-run";
         let is_newest = matches!(request.query.text("at").trim(), "" | "now");
         let mut commands = [
             // A moment would make `recover` discard what the node has beyond the backup.

@@ -89,6 +89,11 @@ impl Node {
         entries.iter().rfind(|entry| entry.key == name).map_or(&Node::Null, |entry| &entry.value)
     }
 
+    /// Whether it is a mapping with this field, even an empty one.
+    pub fn has(&self, name: &str) -> bool {
+        matches!(self, Node::Map(entries) if entries.iter().any(|entry| entry.key == name))
+    }
+
     /// The items of a list; none for any other node.
     pub fn items(&self) -> &[Node] {
         if let Node::List(items) = self { items } else { &[] }

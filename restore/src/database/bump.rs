@@ -5,22 +5,22 @@
 //! served, with the history below it compacted. A resumed watch then fails, and its client reads
 //! again.
 //!
-//! Nobody has recorded the last revisions of a lost cluster, so the margin grows with the time
-//! since the last record, faster than etcd can write. That also puts a second restore of a backup
-//! above all that the first one has served, even on another machine.
+//! Nobody has recorded the last revisions of a lost cluster, so the clock gives the new revision:
+//! it counts faster than etcd can write. That puts each restore above all earlier ones, whatever
+//! their source and their machine. What is known of served revisions covers a clock that is behind.
 
 use std::str::FromStr;
 
 use serde::Serialize;
 
-/// What `auto` adds to the highest served revision, as upstream advises.
-pub const BUMP_MARGIN: i64 = 1_000_000_000;
+/// What `auto` adds to a served revision that the clock has not passed, as upstream advises.
+const MARGIN: i64 = 1_000_000_000;
 
-/// What it adds to that for each millisecond.
-const MARGIN_PER_MS: i64 = 100;
+/// How fast the clock counts.
+const REVISIONS_PER_MS: i64 = 100;
 
-/// The margin of a file grows from this time on, 2026-01-01, since a copy has a new date.
-const FILE_EPOCH_MS: i64 = 1_767_225_600_000;
+/// When it began to count: 2026-01-01.
+const EPOCH_MS: i64 = 1_767_225_600_000;
 
 /// By how many revisions a stopped member's database can be behind what it has served.
 const UNSAVED_REVISIONS: i64 = 10_000;
@@ -40,14 +40,10 @@ pub enum BumpChoice {
 /// What is known of the revisions that clients have seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Served {
-    /// The highest revision that the backup records.
-    pub recorded: i64,
-    /// When it was recorded, milliseconds since 1970; 0: unknown.
+    /// The highest revision in the backup, and in the data that the new cluster replaces.
+    pub revision: i64,
+    /// When the backup last recorded one, milliseconds since 1970; 0: unknown.
     pub recorded_ms: i64,
-    /// Whether that time is only the date of a snapshot file.
-    pub is_of_file: bool,
-    /// The highest revision in the data that the new cluster replaces.
-    pub replaced: i64,
 }
 
 /// Whether the revision is raised, and why.
@@ -98,29 +94,21 @@ impl std::fmt::Display for BumpChoice {
 }
 
 impl Served {
-    /// The same, knowing that replaced data has this revision.
+    /// The same, knowing that this revision was served too.
     #[must_use]
-    pub fn replacing(self, revision: i64) -> Served {
-        Served { replaced: self.replaced.max(revision), ..self }
+    pub fn including(self, revision: i64) -> Served {
+        Served { revision: self.revision.max(revision), ..self }
     }
 
-    /// The highest revision that is known.
-    pub fn highest(&self) -> i64 {
-        self.recorded.max(self.replaced)
-    }
-
-    /// A revision above all that may have been served. The replaced data counts only if the clock
-    /// falls short of it, because a later restore on another machine will not know that data.
-    fn beyond(&self, revision: i64, now_ms: i64) -> i64 {
-        let grown = |since_ms| now_ms.saturating_sub(since_ms).max(0).saturating_mul(MARGIN_PER_MS);
-        let since_record = if self.recorded_ms > 0 { grown(self.recorded_ms) } else { 0 };
-        let by_record = self.recorded.max(revision).saturating_add(since_record);
-        let by_epoch = if self.is_of_file { grown(FILE_EPOCH_MS) } else { 0 };
-        let by_clock = by_record.max(by_epoch).saturating_add(BUMP_MARGIN);
-        match by_clock > self.replaced.saturating_add(UNSAVED_REVISIONS) {
-            true => by_clock,
-            false => self.replaced.saturating_add(BUMP_MARGIN),
+    /// A revision above all that may have been served.
+    fn beyond(&self, now_ms: i64) -> i64 {
+        let counted =
+            |since_ms| now_ms.saturating_sub(since_ms).max(0).saturating_mul(REVISIONS_PER_MS);
+        if counted(EPOCH_MS) > self.revision.saturating_add(UNSAVED_REVISIONS) {
+            return counted(EPOCH_MS);
         }
+        let unrecorded = if self.recorded_ms > 0 { counted(self.recorded_ms) } else { 0 };
+        self.revision.saturating_add(MARGIN).saturating_add(unrecorded)
     }
 }
 
@@ -135,7 +123,8 @@ impl BumpDecision {
         served: &Served,
         now_ms: i64,
     ) -> Result<BumpDecision, BumpError> {
-        let (highest, given) = (served.highest().max(revision), "as given by --bump".to_owned());
+        let served = served.including(revision);
+        let (highest, given) = (served.revision, "as given by --bump".to_owned());
         let (to, by, reason) = match choice {
             BumpChoice::None => return Ok(BumpDecision { to: None, reason: given }),
             BumpChoice::By(by) => {
@@ -145,7 +134,7 @@ impl BumpDecision {
             BumpChoice::Auto => {
                 let reason =
                     format!("clients have seen revision {highest}, and perhaps later ones");
-                (served.beyond(revision, now_ms), BUMP_MARGIN, reason)
+                (served.beyond(now_ms), MARGIN, reason)
             }
         };
         if to <= highest || to == i64::MAX {
@@ -161,43 +150,39 @@ mod tests {
     use proptest::prelude::*;
 
     const NOW_MS: i64 = 1_800_000_000_000;
-
-    fn raised(choice: BumpChoice, served: Served) -> Option<i64> {
-        BumpDecision::decide(choice, 900, &served, NOW_MS).ok()?.to
-    }
+    const BY_CLOCK: i64 = 3_277_440_000_000;
 
     #[test]
     fn the_revision_passes_all_that_is_known_unless_it_is_kept() {
-        let known = |recorded, replaced| Served { recorded, replaced, ..Served::default() };
-        for (choice, served, to) in [
-            (BumpChoice::Auto, known(900, 0), Some(BUMP_MARGIN + 900)),
-            (BumpChoice::Auto, known(950, 970), Some(BUMP_MARGIN + 950)),
-            (BumpChoice::Auto, known(950, BUMP_MARGIN), Some(2 * BUMP_MARGIN)),
-            (BumpChoice::Auto, known(i64::MAX - 5, 0), None),
-            (BumpChoice::None, known(950, 0), None),
-            (BumpChoice::By(100), known(950, 0), Some(1000)),
-            (BumpChoice::By(10), known(950, 970), Some(980)),
-            (BumpChoice::By(i64::MAX), known(950, 0), None),
-            (BumpChoice::By(0), known(950, 0), None),
+        for (choice, known, now_ms, to) in [
+            (BumpChoice::Auto, 950, NOW_MS, Some(BY_CLOCK)),
+            (BumpChoice::Auto, 0, 0, Some(MARGIN + 900)),
+            (BumpChoice::Auto, BY_CLOCK - 5, NOW_MS, Some(BY_CLOCK - 5 + MARGIN + 100_000)),
+            (BumpChoice::Auto, i64::MAX - 5, NOW_MS, None),
+            (BumpChoice::None, 950, NOW_MS, None),
+            (BumpChoice::By(100), 950, NOW_MS, Some(1000)),
+            (BumpChoice::By(10), 950, NOW_MS, Some(960)),
+            (BumpChoice::By(i64::MAX), 950, NOW_MS, None),
+            (BumpChoice::By(0), 950, NOW_MS, None),
         ] {
-            assert_eq!(raised(choice, served), to, "{choice} {served:?}");
+            let served = Served { revision: known, recorded_ms: NOW_MS - 1000 };
+            let decided = BumpDecision::decide(choice, 900, &served, now_ms);
+            assert_eq!(decided.ok().and_then(|bump| bump.to), to, "{choice} {known} {now_ms}");
         }
         assert_eq!("7".parse(), Ok(BumpChoice::By(7)));
         assert!("0".parse::<BumpChoice>().is_err() && "-4".parse::<BumpChoice>().is_err());
     }
 
     proptest! {
-        /// Each cluster writes 50,000 revisions a second. A file may be copied before each restore.
+        /// Each cluster writes 50,000 revisions a second. Its successor may know that or not, and
+        /// its backup may have any date.
         #[test]
-        fn each_restore_of_one_backup_begins_above_what_the_last_has_served(
-            is_of_file: bool,
-            restores in prop::collection::vec((1000..10i64.pow(9), any::<[bool; 2]>()), 1..8),
+        fn each_new_cluster_begins_above_what_the_last_has_served(
+            lives in prop::collection::vec((1000..10i64.pow(9), 0..NOW_MS, any::<bool>()), 1..8),
         ) {
             let (mut now_ms, mut seen) = (NOW_MS, 950);
-            for (lifetime_ms, [is_copied, has_old_data]) in restores {
-                let recorded_ms = if is_of_file && is_copied { now_ms } else { NOW_MS - 86_400_000 };
-                let replaced = if has_old_data { seen } else { 0 };
-                let served = Served { recorded: 950, recorded_ms, is_of_file, replaced };
+            for (lifetime_ms, recorded_ms, is_known) in lives {
+                let served = Served { revision: if is_known { seen } else { 0 }, recorded_ms };
                 let to = BumpDecision::decide(BumpChoice::Auto, 900, &served, now_ms)?.to.unwrap();
                 prop_assert!(to > seen, "{to} after {seen}");
                 (now_ms, seen) = (now_ms + lifetime_ms, to + lifetime_ms * 50);

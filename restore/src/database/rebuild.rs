@@ -55,7 +55,7 @@ pub struct RebuildSpec {
     pub trim_to: Option<i64>,
     /// The revision to raise the store to; `None` keeps it.
     pub bump_to: Option<i64>,
-    /// The record of the restore, for later backups.
+    /// The record of the restore, for the first backup. Its cluster id is filled in.
     pub restored: Option<Restored>,
     /// Number of records to keep for a later comparison.
     pub sample: usize,
@@ -226,8 +226,9 @@ impl<D: Disk> Rebuild<D> {
             place: "lease".to_owned(),
             what: format!("created lease {id:x}, which has ended, with a TTL of {ttl_seconds} s"),
         }));
-        if let Some(restored) = self.spec.restored {
-            restored.write(&mut rebuilt.small);
+        if let Some(restored) = self.spec.restored.take() {
+            let cluster_id = self.spec.founding.cluster_id();
+            Restored { cluster_id, ..restored }.write(&mut rebuilt.small);
         }
         if let Some(record) = &rebuilt.bump_record {
             self.builder.push(&record.raw_key, b"")?;

@@ -23,14 +23,12 @@ use crate::database::inspect::stored_revision;
 use crate::database::leases::ENDED_TTL_SECONDS;
 use crate::member::swap::Place;
 use crate::node::EtcdManifest;
-use crate::node::start::{ClientTls, Start, TlsFiles, default_client_urls};
+use crate::node::start::{ClientTls, PLACEHOLDER, Start, TlsFiles, default_client_urls, is_https};
 use crate::read::select::Selected;
 use crate::read::state::StateSize;
 use crate::support::text;
 
-pub use crate::database::bump::{
-    BUMP_MARGIN, BumpChoice, BumpDecision, BumpError, InvalidBump, Served,
-};
+pub use crate::database::bump::{BumpChoice, BumpDecision, BumpError, InvalidBump, Served};
 pub use crate::node::quota::Quota;
 pub use crate::support::shell::shell_line;
 pub use joining::Joining;
@@ -68,8 +66,8 @@ pub struct RestoreRequest {
     /// Whether to compare HashKV of the restored database with the source's. The raised revision is
     /// not part of the comparison.
     pub prove_hash: bool,
-    /// The vault's newest commit, if the new cluster is to remember when it was restored.
-    pub newest_commit: Option<u64>,
+    /// What the new cluster remembers of its restore.
+    pub restored: Option<Restored>,
     /// The flags with which `vault export` gives the same state.
     pub export_flags: Vec<String>,
 }
@@ -272,7 +270,7 @@ impl RestorePlan {
         check_data_version(facts, target)?;
         let founding = founding(request, host)?;
         let revision = selected.revision(facts.revision);
-        let served = served.replacing(host.revision);
+        let served = served.including(host.revision);
         let bump = BumpDecision::decide(request.bump, revision, &served, host.now_ms)?;
         let (need_bytes, quota) = (need_bytes(size), Quota::of(request.manifest.as_ref(), facts));
         let place = host.place.clone();
@@ -283,7 +281,7 @@ impl RestorePlan {
             return Err(PlanError::Space { data_dir: place.data_dir, free, need });
         }
         let member = PlannedMember::of(request, &founding, facts);
-        let command = start_command("etcd", &member, &place, &request.tls);
+        let command = start_command("etcd", &member, &place, &as_closed(&request.tls, facts));
         let command = quota.add_to(&command, size.database_bytes);
         let mut notes = selected.notes.clone();
         notes.extend(request.tls.missing(&member.peer_urls, &member.client_urls));
@@ -311,11 +309,7 @@ impl RestorePlan {
             moved_aside,
             prove_hash: request.prove_hash,
             made_up_ttl_seconds: ENDED_TTL_SECONDS,
-            restored: request.newest_commit.map(|commit| Restored {
-                cluster_id: founding.cluster_id(),
-                commit,
-                time_ms: host.now_ms,
-            }),
+            restored: request.restored.clone(),
             database_bytes: size.database_bytes,
             quota,
             need_bytes,
@@ -355,6 +349,17 @@ impl PlannedMember {
             token: founding.token().to_owned(),
         }
     }
+}
+
+/// A source with TLS and without passwords was closed only by its clients' certificates, so the
+/// command asks for them too.
+fn as_closed(tls: &TlsFiles, source: &Facts) -> TlsFiles {
+    let had_tls = source.members.iter().any(|old| is_https(&old.client_urls));
+    let mut tls = tls.clone();
+    if let Some(client) = tls.client.as_mut().filter(|_| had_tls && !source.auth_enabled) {
+        client.trusted_ca.get_or_insert_with(|| format!("{PLACEHOLDER}ca.crt").into());
+    }
+    tls
 }
 
 /// The command line that starts etcd as this member.

@@ -238,7 +238,7 @@ async fn build_and_verify(
 ) -> Result<(BuiltMember, Option<MatchingHash>), RestoreError> {
     let spec = RebuildSpec {
         bump_to: plan.bump.to,
-        restored: plan.restored,
+        restored: plan.restored.clone(),
         ..RebuildSpec::new(plan.founding()?, plan.target)
     };
     let built = build_member(state, workspace.build_dir(), spec, ReadOptions::default()).await?;

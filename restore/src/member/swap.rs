@@ -31,11 +31,11 @@ use std::path::{Path, PathBuf};
 pub use journal::{Done, Journal, Pending};
 pub use log::LogMove;
 pub use ops::{DirectoryOps, DurableOps};
-pub use place::Place;
+pub use place::{Place, is_mount_point};
 pub use recover::{Recovered, recover};
 
 use crate::support::{label, text};
-pub(crate) use place::{free_name, is_mount_point};
+pub(crate) use place::free_name;
 
 /// A locked directory in which the new member is built. If this is dropped, [`recover`] removes the
 /// directory.

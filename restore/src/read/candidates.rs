@@ -140,7 +140,7 @@ pub(crate) async fn state(vault: &Vault, noted: Noted<Selected>, facts: &Facts) 
         candidate.bound.raft_index = entry.raft_index;
     }
     if let Some(doubt) = noted.obstacle() {
-        let served = point::served(vault.chain(), selected).await.recorded;
+        let served = point::served(vault.chain(), selected).await.revision;
         (candidate.quality, candidate.bound.revision) =
             (Quality::Partial, served.max(position.revision));
         let is_damage = doubt.weight() == Weight::Loss && doubt.kind() != Kind::RecordsMissing;

@@ -166,14 +166,11 @@ pub async fn served(chain: &Chain, selected: &Selected) -> Served {
         None
     });
     let mark = chain.head().high_water.unwrap_or_default();
-    let is_of_file = Origin::of(chain) == Origin::File;
     // A file was imported just now, but tells of the time when it was written.
-    let file = chain.catalogue().latest().filter(|_| is_of_file);
+    let file = chain.catalogue().latest().filter(|_| Origin::of(chain) == Origin::File);
     Served {
-        recorded: last.map_or(0, |last| last.message.served_revision).max(mark.revision),
+        revision: last.map_or(0, |last| last.message.served_revision).max(mark.revision),
         recorded_ms: file.map_or(mark.time_ms, |file| file.taken_ms),
-        is_of_file,
-        replaced: 0,
     }
 }
 

@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use holdfast_api::client::Client;
+use holdfast_core::meta::Restored;
 use holdfast_policies::choice::Holder;
 use holdfast_policies::outcome::{Caveat, Kind, Noted};
 use holdfast_vault::Vault;
@@ -137,7 +138,7 @@ impl Survey {
         let is_of_file = self.request.is_of_file();
         let held = self.damage.as_ref().map_or(0, |damage| damage.highest);
         let served = point::served(vault.chain(), &self.selected).await;
-        let served = served.replacing(held).replacing(file::highest_seen(&self.situation));
+        let served = served.including(held).including(file::highest_seen(&self.situation));
         let restore = self.restore_plan(vault, served, way)?;
         let node = &self.node.prepared;
         let binary = self.agent.as_ref().and_then(|agent| agent.binary.as_ref());
@@ -297,6 +298,10 @@ impl Survey {
             )),
             target: self.checks.etcd_version,
             bump: self.request.bump,
+            restored: Some(Restored {
+                vault: Some(vault.access().cluster().to_string()),
+                ..Restored::default()
+            }),
             prove_hash: true,
             ..RestoreRequest::default()
         };

@@ -88,7 +88,7 @@ pub fn describe(address: &str, shortfalls: &[Shortfall]) -> Vec<(&'static str, S
             ),
             _ => format!(
                 "{address} has no revision log: its agent does not write it. Start the agent, or \
-                 run `holdfast backup` with a configuration that has no `revisionLog`"
+                 set `revisionLog: false` and run `holdfast backup`"
             ),
         };
         messages.push((shortfall.kind(), message));

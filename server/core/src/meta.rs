@@ -43,16 +43,18 @@ pub const ALL_KEYS: [&[u8]; 7] = [
     TERM,
 ];
 
-/// When `holdfast restore` has made a cluster, as JSON. A backup tells by it whether the source has
-/// written to the vault since.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// Where Holdfast has got a new cluster's data, as JSON. The cluster's first backup needs that,
+/// because the raised revision has compacted the history that would show it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restored {
     /// The new cluster. Other tools copy the key into clusters for which it does not hold.
     pub cluster_id: u64,
-    /// The vault's newest commit then; 0 for a snapshot file.
-    pub commit: u64,
-    /// The restoring machine's clock, milliseconds since 1970.
-    pub time_ms: i64,
+    /// The id of the vault's cluster, if the data is from a vault.
+    pub vault: Option<String>,
+    /// etcd's cluster id, if it is from a member's files.
+    pub former_cluster_id: Option<u64>,
+    /// The source's newest commit and the time in milliseconds, if the source may still run.
+    pub moment: Option<(u64, i64)>,
 }
 
 impl Restored {
@@ -63,8 +65,8 @@ impl Restored {
     }
 
     /// Writes it.
-    pub fn write(self, small: &mut SmallBuckets) {
-        small.put(META, RESTORED, serde_json::to_vec(&self).expect("it has only numbers"));
+    pub fn write(&self, small: &mut SmallBuckets) {
+        small.put(META, RESTORED, serde_json::to_vec(self).expect("numbers and strings serialize"));
     }
 }
 

@@ -131,7 +131,7 @@ impl MemberArguments {
         found.filter(|member| !member.name.is_empty())
     }
 
-    /// The typed client URLs, or else the `known` ones unless they would ignore a typed certificate.
+    /// The typed client URLs, or else the `known` ones unless they ignore a typed certificate.
     fn client_urls(&self, known: Vec<String>, peer_urls: &[String]) -> Vec<String> {
         match &self.client_urls[..] {
             [] if self.tls.has_client_certificate() && !is_https(&known) => {

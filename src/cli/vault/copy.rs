@@ -2,8 +2,11 @@
 
 use crate::cli::access::{VaultArguments, given};
 use crate::cli::consent::{self, Consent};
+use crate::cli::creation;
 use crate::cli::document::Document;
-use crate::cli::place::{check_outside, is_own_vault};
+use crate::cli::place::{
+    check_outside, check_unused_for_copy, is_own_vault, real_address, remember_disk,
+};
 use crate::cli::progress::Progress;
 use clap::Args;
 use holdfast_agent::vaults::VaultPlace;
@@ -12,9 +15,8 @@ use holdfast_policies::outcome::{Answer, Kind, Outcome};
 use holdfast_restore::text;
 use holdfast_vault::agents::recorded_damage;
 use holdfast_vault::copy::{CopyMode, CopyReport};
-use holdfast_vault::format::ROOT_NAME;
 use holdfast_vault::hidden::LogSearch;
-use holdfast_vault::nodes;
+use holdfast_vault::{Store, Vault, nodes};
 use serde_json::json;
 use std::ffi::OsString;
 
@@ -35,16 +37,21 @@ pub(crate) struct CopyArguments {
 
 pub(super) async fn copy(arguments: &CopyArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let (source, address) = (arguments.vault.resolve(outcome)?, given(&arguments.to)?);
-    anyhow::ensure!(address != source.place.address, "--to is the vault itself: {address}");
+    let is_other = real_address(&address) != real_address(&source.place.address);
+    anyhow::ensure!(is_other, "--to is the vault itself: {address}");
     let keys = source.key_file.as_deref();
     keys.map_or(Ok(()), |keys| check_outside(keys, std::slice::from_ref(&address)))?;
-    let is_own_vault = is_own_vault(&address, source.config.as_ref());
     let store_number =
         source.configured.as_ref().and_then(|vault| vault.store_number(&address)).unwrap_or(1);
     let place = VaultPlace { address, store_number, ..source.place.clone() };
     let mut vault = source.open(outcome).await?;
     let hidden = crate::cli::access::VaultPlace::hidden(&vault, LogSearch::Missing).await;
     outcome.take(hidden.answered_by(&[Answer::Inventory]));
+    let config = source.config.as_ref();
+    let is_new = creation::is_empty(&place).await?;
+    if is_new {
+        check_unused_for_copy(&place.address, config, vault.access().cluster())?;
+    }
     consent::permit(outcome, Consent::Implied)?;
     let target = place.store(!arguments.heal)?;
     let progress = Progress::reading("Copying", vault.store(), 0);
@@ -53,31 +60,25 @@ pub(super) async fn copy(arguments: &CopyArguments, outcome: &Outcome) -> anyhow
         target.damage().report(recorded_damage(vault.chain(), store).await);
     }
     let mode = if arguments.heal { CopyMode::Heal } else { CopyMode::Mirror };
-    let marker = vault.access().names().replica();
-    // From a replica into a store that has the vault, the copy goes back.
-    let is_back = vault.store().exists(&marker).await? && target.exists(ROOT_NAME).await?;
+    let (names, head) = (vault.access().names(), vault.head());
+    let is_of_replica = vault.store().exists(&names.replica()).await?;
+    // A store that lacks no commit, or is refilled from a replica, may be the vault.
+    let is_behind = !is_of_replica && !target.exists(&names.commit(head.era, head.number)).await?;
     let report = vault.copy_to(&target, mode).await?;
-    if !arguments.heal && !is_back && !is_own_vault {
+    if !arguments.heal && (is_new || is_behind) && !is_own_vault(&place.address, config) {
         vault.mark_replica(&target).await?;
+        remember_disk(&place.address);
     }
     // A backup in the copy must keep what every node keeps. A vault knows its nodes better.
     if !source.is_past() {
-        match arguments.heal || vault.store().exists(&marker).await? {
+        match arguments.heal || is_of_replica {
             true => nodes::copy_missing(vault.access(), &target).await?,
             false => nodes::copy(vault.access(), &target).await?,
         }
     }
     drop(progress);
     if arguments.heal {
-        let (era, number) = (vault.head().era, vault.head().number);
-        if target.exists(&vault.access().names().commit(era, number + 1)).await? {
-            let text = format!(
-                "this copy ends at commit {number}, so later objects were neither read nor \
-                 repaired; run `holdfast vault check` on {}",
-                target.address()
-            );
-            outcome.add(Kind::CopyHasMore, text);
-        }
+        note_later_commits(&vault, &target, outcome).await?;
     } else if !source.is_past() {
         let lost = of_unreadable(vault.chain(), &report.unavailable);
         super::check::record(&vault, &lost, Vec::new(), outcome).await;
@@ -114,4 +115,21 @@ fn print_shortfalls(report: &CopyReport, outcome: &Outcome) {
     if let Some(denied) = &report.denied {
         outcome.add(Kind::CopyHasMore, format!("pruned objects stay in the copy: {denied}"));
     }
+}
+
+async fn note_later_commits(
+    vault: &Vault,
+    healed: &Store,
+    outcome: &Outcome,
+) -> anyhow::Result<()> {
+    let (era, number) = (vault.head().era, vault.head().number);
+    if healed.exists(&vault.access().names().commit(era, number + 1)).await? {
+        let text = format!(
+            "this copy ends at commit {number}, so later objects were neither read nor repaired; \
+             run `holdfast vault check` on {}",
+            healed.address()
+        );
+        outcome.add(Kind::CopyHasMore, text);
+    }
+    Ok(())
 }

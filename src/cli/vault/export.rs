@@ -4,6 +4,7 @@ use crate::cli::consent::{self, Consent};
 use crate::cli::document::Document;
 use crate::cli::input::{Backup, InputArguments};
 use crate::cli::newer;
+use crate::cli::place::check_outside;
 use crate::cli::point::{PointArguments, take_state};
 use crate::cli::progress::Progress;
 use crate::cli::{now_ms, output};
@@ -52,7 +53,8 @@ pub(super) async fn export(
             )
         }
         Destination::Output => _ = output::takes_stdout("-".as_ref())?,
-        Destination::File(_) | Destination::Stream(_) => {}
+        Destination::File(ref file) => check_outside(file, &[])?,
+        Destination::Stream(_) => {}
     }
     let Backup { mut vault, place, .. } =
         arguments.backup.open_for(&arguments.which, outcome).await?;

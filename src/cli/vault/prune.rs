@@ -418,7 +418,13 @@ mod tests {
                 "30 daily, 5 weekly, 12 monthly".into(),
                 "the agent",
             ),
-            (&none, Some(&written), Some(&agent), "9 weekly".into(), "the configuration"),
+            (
+                &none,
+                Some(&written),
+                Some(&agent),
+                "the newest 24, 9 weekly".into(),
+                "the configuration",
+            ),
             (&three, Some(&written), Some(&agent), "the newest 3".into(), "the flags"),
             (&three, None, Some(&agent), "the newest 3".into(), "the flags"),
         ] {

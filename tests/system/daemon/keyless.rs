@@ -104,7 +104,7 @@ async fn backups_continue_without_key_service_with_a_recovery_key() {
     let recovery_key_file = site.path("paper").display().to_string();
     let data_dir = site.path("restored").display().to_string();
     let restore = ["restore", "--from", site.url(), "--recovery-key-file", &recovery_key_file];
-    let place = ["--name", "default", "--data-dir", &data_dir, "--peer-url"];
+    let place = ["--name", "copy", "--data-dir", &data_dir, "--peer-url"];
     let revision = expected.revision.to_string();
     let state = ["--cluster", &relief, "--revision", &revision];
     let rest = [&["http://127.0.0.1:2380", "--bump", "none"][..], &state].concat();

@@ -104,7 +104,8 @@ async fn the_flags_of_a_prune_are_checked_and_hold_for_one_run() {
     prepare(&site, &etcd).await;
     reconfigure(&site, "recoveryPoint: 1s", "recoveryPoint: 1s\n  window: 3d");
     drop(active(&site).await);
-    for (flag, reason) in [("--keep-last 0", "keep no snapshot"), ("--keep-log 0s", "1m to 400d")] {
+    for (flag, reason) in [("--keep-last 0", "keep no snapshot"), ("--keep-log 0s", "1min to 400d")]
+    {
         let output = on_vault(&site, &format!("vault prune {flag}")).await;
         assert!(!output.succeeded && output.err.contains(reason), "{}", output.err);
     }

@@ -130,7 +130,7 @@ async fn a_vault_without_packs_changes_only_when_told_and_limits_its_window() {
     assert!(!printed(&site, "status").await.contains("is not packed"));
     let check = configured(&site, "config check --connect").await;
     assert!(check.succeeded && !check.out.contains("shortens"), "{}", check.out);
-    reconfigure(&site, "90d", "12m");
+    reconfigure(&site, "90d", "12min");
     let check = configured(&site, "config check --connect").await;
     assert!(check.succeeded && check.out.contains("shortens"), "{}", check.out);
 }

@@ -116,13 +116,9 @@ async fn a_deleted_key_is_found_and_brought_back() {
         "restore --plan-only --snapshot latest {member} {}",
         site.path("planned").display()
     );
-    let plan = printed(&site, &line).await;
-    // The margin is a multiple of 100.
-    let raised = plan.split("raised to").nth(1).and_then(|rest| {
-        rest.split([' ', ',', ':', '\n']).find_map(|word| word.parse::<i64>().ok())
-    });
+    let plan = printed(&site, &format!("{line} -v")).await;
     assert!(
-        raised.is_some_and(|to| to > 1_000_000_000 && to % 100 == 5),
+        plan.contains("clients have seen revision 5,"),
         "the log knows the high-water mark: {plan}"
     );
     contents::compact(&client, 5).await.unwrap();

@@ -95,7 +95,7 @@ async fn a_log_of_twice_the_quota_is_restored_and_exported_within_it() {
     assert!(!plan.contains("the database has"), "{plan}");
     assert!(can_read(&restored, compacted).await && !can_read(&restored, compacted - 1).await);
 
-    assert_fits(&exported(&site, "exported", &[]).await, &state).await;
+    assert_fits(&exported(&site, "exported", &["--bump=none"]).await, &state).await;
     let earlier = earlier.unwrap();
     let revision = earlier.contents.revision.to_string();
     let data_dir =

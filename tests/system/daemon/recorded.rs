@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The options of a restore that name the member, without its data directory.
-pub(crate) const MEMBER: &str = "--name default --peer-url http://127.0.0.1:2380";
+pub(crate) const MEMBER: &str = "--name copy --peer-url http://127.0.0.1:2380";
 
 /// The default window of the log.
 pub(crate) const DAY: Duration = Duration::from_secs(86_400);

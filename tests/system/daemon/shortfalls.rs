@@ -272,12 +272,12 @@ async fn the_export_that_is_printed_for_k3s_gives_the_chosen_state() {
 }
 
 #[tokio::test]
-async fn an_export_raises_the_revision_only_on_request() {
+async fn an_export_raises_the_revision_unless_it_is_to_be_kept() {
     let mut log = Recorded::start().await;
     log.write([put("key", "wanted", 0)]).await;
     let wanted = State::of(&log.etcd).await.contents;
     log.write([put("key", "served", 0)]).await;
-    for (name, bump) in [("kept", &[][..]), ("raised", &["--bump", "auto"])] {
+    for (name, bump) in [("kept", &["--bump", "none"][..]), ("raised", &[])] {
         let data_dir = exported(&log.site, name, &[&["--revision", "3"], bump].concat()).await;
         let etcd = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data_dir)).await;
         let found = contents::read(&etcd.client()).await.unwrap();
@@ -285,7 +285,7 @@ async fn an_export_raises_the_revision_only_on_request() {
         let old = RangeRequest { key: "key".into(), revision: 3, ..RangeRequest::default() };
         let is_compacted = etcd.client().kv().range(old).await.is_err();
         match bump {
-            [] => assert_eq!((found.revision, is_compacted), (3, false)),
+            [_, _] => assert_eq!((found.revision, is_compacted), (3, false)),
             _ => assert!(found.revision >= 1_000_000_004 && is_compacted, "{}", found.revision),
         }
     }

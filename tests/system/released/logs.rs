@@ -81,7 +81,7 @@ async fn restores_within_its_quota(name: &str) {
         assert_fits(&site.restore(&revision, "3.6", &options).await, &state).await;
     }
     assert_fits(&site.restore("newest", "3.6", &["--bump", "none"]).await, &newest).await;
-    assert_fits(&exported(&site, "exported", &[]).await, &newest).await;
+    assert_fits(&exported(&site, "exported", &["--bump=none"]).await, &newest).await;
     assert_sound(&site, newest.contents.revision).await;
 }
 

@@ -54,7 +54,7 @@ fn make(
         reason: "the newest snapshot".to_owned(),
         ..Selected::default()
     };
-    let (vault, served) = ("file:///backup", Served { recorded: 950, ..Served::default() });
+    let (vault, served) = ("file:///backup", Served { revision: 950, ..Served::default() });
     let size =
         StateSize { database_bytes: facts.live_bytes, compact_revision: facts.compact_revision };
     RestorePlan::make(
@@ -72,7 +72,7 @@ fn printed_plan_is_complete() {
     let text = plan.to_string();
     for piece in [
         "snapshot 42 from file:///backup",
-        "raised to    1000000950",
+        "raised to    3277440000000",
         "cp1 (",
         "renamed to /nowhere/etcd.holdfast-20270115-080000",
         "alarm NOSPACE",
@@ -83,7 +83,7 @@ fn printed_plan_is_complete() {
         assert!(text.contains(piece), "{piece} is not in\n{text}");
     }
     let json = serde_json::to_value(&plan).unwrap();
-    assert_eq!(json["bump"]["to"], 1_000_000_950);
+    assert_eq!(json["bump"]["to"], 3_277_440_000_000_i64);
     assert_eq!(json["target"], "3.7.0");
     let trimmed = make(&request(), &facts(), Some(500)).unwrap();
     assert_eq!(trimmed.revision, 500);

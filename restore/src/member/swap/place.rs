@@ -219,7 +219,7 @@ fn resolved(path: &Path) -> Result<PathBuf, SwapError> {
 }
 
 /// Whether the path is a mount point, which cannot be renamed.
-pub(crate) fn is_mount_point(path: &Path) -> bool {
+pub fn is_mount_point(path: &Path) -> bool {
     let Ok(table) = fs::read_to_string("/proc/self/mountinfo") else { return false };
     let wanted = path.to_string_lossy();
     table.lines().filter_map(|line| line.split(' ').nth(4)).any(|mounted| {

@@ -6,7 +6,8 @@ use glob::{MatchOptions, Pattern};
 
 /// The pattern of an entry. `None`: it is malformed, or has the braces that only a shell expands.
 fn pattern(entry: &str) -> Option<Pattern> {
-    Pattern::new(entry).ok().filter(|_| !entry.contains('{'))
+    // Shells also negate a set with `^`.
+    Pattern::new(&entry.replace("[^", "[!")).ok().filter(|_| !entry.contains('{'))
 }
 
 /// Whether an entry names this file, or a folder above it.

@@ -187,6 +187,7 @@ fn a_pattern_excludes_a_file_under_each_of_its_names_and_a_malformed_one_stores_
     for entry in ["/etc/tls/*.key", "/real/*/?.key", "/other/a.[k]ey", "/**/*.key"] {
         assert_eq!(stored(entry), ("crt".into(), 0), "{entry}");
     }
+    assert_eq!(stored("/etc/tls/[^x].key"), ("crt".into(), 0));
     assert_eq!(stored("/etc/t*"), (String::new(), 0));
     assert_eq!(stored("/etc/*.key"), ("crt key".into(), 0));
     for entry in ["/etc/tls/{a,b}.key", "/real/tls/[a.key", "/etc/tls/**.key"] {

@@ -125,7 +125,7 @@ async fn bump_to(
     request: &Request,
 ) -> Result<Option<i64>, RecoverError> {
     let served = point::served(vault.chain(), selected).await;
-    let served = served.replacing(stored_revision(data_dir.as_ref()));
+    let served = served.including(stored_revision(data_dir.as_ref()));
     Ok(BumpDecision::decide(request.bump, revision, &served, request.now_ms).map_err(failed)?.to)
 }
 

@@ -16,7 +16,7 @@ use holdfast_core::database::{DatabaseFacts, KeyFacts};
 use holdfast_core::datadir;
 use holdfast_core::disk::FileSystem;
 use holdfast_core::hashkv::{HashScope, RecordSource, hashkv};
-use holdfast_core::meta::CompactionMarks;
+use holdfast_core::meta::{CompactionMarks, Restored};
 use holdfast_policies::choice::Candidate;
 
 use super::damage::Damage;
@@ -109,7 +109,9 @@ fn folder_beside(dirs: &MemberDirs) -> &Path {
 
 /// Builds a new member in an empty directory.
 pub(crate) fn build(source: &Salvaged, spec: RebuildSpec, dir: &Path) -> Result<(), RecoverError> {
-    let founding = spec.founding.clone();
+    let former_cluster_id = source.report.ids.map(|ids| ids.cluster_id);
+    let restored = Some(Restored { former_cluster_id, ..Restored::default() });
+    let (founding, spec) = (spec.founding.clone(), RebuildSpec { restored, ..spec });
     datadir::create_dirs(&FileSystem, dir).map_err(failed)?;
     let path = datadir::db_path(dir);
     let disk = FileDisk::create_new(&path).map_err(failed)?;

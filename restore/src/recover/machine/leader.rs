@@ -11,6 +11,9 @@ use tonic::metadata::MetadataValue;
 use super::probe::{MOST_MEMBERS, client_urls, connect, connection, host_and_port};
 use crate::member::plan::PlannedMember;
 
+/// The most client URLs of one member that are asked.
+const MOST_URLS: usize = 8;
+
 /// A recorded member's address at which something serves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Occupied {
@@ -37,14 +40,19 @@ pub async fn occupied(members: &[Recorded], own: &[String], tls: Option<&Tls>) -
     let tls = Tls { takes_any_server: true, ..tls.cloned().unwrap_or_else(Tls::unverified) };
     let login = ClientConfig::new(Vec::<String>::new()).with_tls(tls);
     let is_own = |url: &String| own.iter().any(|own| host_and_port(own) == host_and_port(url));
-    let ask = async |member: &Recorded| {
-        let (peer_urls, known) = (member.peer_urls.clone(), member.client_urls.clone());
-        let urls = client_urls(&Member { peer_urls, client_urls: known, ..Member::default() });
-        let url = urls.first().filter(|_| !urls.iter().any(is_own))?.clone();
-        let occupant = occupant(&login, &url).await?;
-        Some(Occupied { name: member.name.clone(), url, occupant })
+    let urls = members.iter().take(MOST_MEMBERS).flat_map(|member| {
+        reachable_urls(member).into_iter().take(MOST_URLS).map(move |url| (&member.name, url))
+    });
+    let ask = async |(name, url): (&String, String)| {
+        Some(Occupied { name: name.clone(), occupant: occupant(&login, &url).await?, url })
     };
-    join_all(members.iter().take(MOST_MEMBERS).map(ask)).await.into_iter().flatten().collect()
+    let asked = urls.filter(|(_, url)| !is_own(url)).map(ask);
+    join_all(asked).await.into_iter().flatten().collect()
+}
+
+fn reachable_urls(member: &Recorded) -> Vec<String> {
+    let (peer_urls, known) = (member.peer_urls.clone(), member.client_urls.clone());
+    client_urls(&Member { peer_urls, client_urls: known, ..Member::default() })
 }
 
 async fn occupant(login: &ClientConfig, url: &str) -> Option<Occupant> {
@@ -76,7 +84,8 @@ pub async fn second_cluster(
         own.iter().any(|own| old.iter().any(|old| host_and_port(own) == host_and_port(old)))
     };
     let has_address = |old: &Recorded| shares(&new.peer_urls, &old.peer_urls);
-    members.iter().find(|old| old.name == new.name || has_address(old))?;
+    let has_clients = |old: &Recorded| shares(&new.client_urls, &reachable_urls(old));
+    members.iter().find(|old| old.name == new.name || has_address(old) || has_clients(old))?;
     let others = Vec::from_iter(members.iter().filter(|old| !has_address(old)).cloned());
     let found = occupied(&others, &new.client_urls, tls).await;
     let first = found.iter().min_by_key(|it| it.occupant == Occupant::Closed)?;
@@ -88,7 +97,7 @@ pub async fn second_cluster(
     let text = format!(
         "{name} at {url} {state}, so this member would begin a second cluster beside it. To make it \
          a member again, run `holdfast recover` or `holdfast join`. To go back to the backup, stop \
-         all members first. For a copy, give another --name and --peer-url"
+         all members first. For a copy, give another --name, --peer-url and --client-url"
     );
     Some(Caveat::new(kind, text))
 }
