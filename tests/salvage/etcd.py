@@ -43,6 +43,16 @@ class Client:
             return None
         return {base64.b64decode(kv.get("key", "")): base64.b64decode(kv.get("value", "")) for kv in found}
 
+    def cancels_watch(self, seen):
+        """Whether a client that has seen this revision, and resumes its watch, is told to read again."""
+        link = http.client.HTTPConnection("127.0.0.1", 2379, timeout=120)
+        try:
+            link.request("POST", "/v3/watch", json.dumps({"create_request": {"key": "AA==", "range_end": "AA==", "start_revision": seen + 1}}))
+            answers = (json.loads(line)["result"] for line in link.getresponse())
+            return int(next(answers)["header"]["revision"]) > seen and next(answers).get("canceled", False)
+        finally:
+            link.close()
+
 
 class Etcd(Client):
     def __init__(self, version, directory, *flags):

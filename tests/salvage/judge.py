@@ -207,6 +207,10 @@ class Judge:
                 at = [state.revision for state in self.states if state.values() == found]
                 self.fail("recover loses writes", f"{way} gives {f'revision {at[-1]}' if at else 'another state'}, but revision "
                           f"{self.states[needed].revision} was held: {report['plan']['members'][0][1]}; {report['plan']['reason']}")
+            if code != 1 and way != "keep" and Client().values() is not None:
+                self.counts["recover", "a watch is resumed"] += 1
+                if not Client().cancels_watch(self.states[-1].revision):
+                    self.fail("a watch goes on in the new cluster", f"{way}, after revision {self.states[-1].revision}")
 
     def all(self):
         self.salvage(False)

@@ -99,10 +99,10 @@ async fn a_member_is_not_restored_beside_its_cluster_and_returns_with_its_revisi
     let member = format!("--peer-url {} --data-dir {data_dir}", first.peer_url());
     let restore = format!("restore {FROM} {member}");
     user.expect(&format!("backup {TO} --init"), 0, "");
+    cluster.elect(1).await;
     // A member tells whether it has a leader also to one who cannot log in.
     first.ctl(&["user", "add", "root:secret"]);
     first.ctl(&["auth", "enable"]);
-    cluster.elect(1).await;
     cluster.members[0].kill().await;
     user.expect(&restore, 1, "serves with a leader");
     let copy = "--name copy --peer-url http://127.0.0.1:2380 --data-dir copy";
@@ -224,8 +224,9 @@ async fn a_daemon_logs_and_drills_unasked_and_backs_up_with_an_ambiguous_retenti
     configure(&site, DEFAULTS, "");
     let config = site.path("agent.yaml").display().to_string();
     for line in [&["config", "check"][..], &["vault", "prune"]] {
-        let refused = site.refuse(&[line, &["--config", &config]].concat()).await;
-        assert!(refused.contains("minutes or months"), "{line:?}");
+        let refused = site.run(&[line, &["--config", &config]].concat()).await;
+        assert_eq!(refused.code, 1, "{line:?}");
+        assert!((refused.out + &refused.err).contains("minutes or months"), "{line:?}");
     }
     let mut agent = active(&site).await;
     agent.says(503, "nothing is pruned until retention.within").await;

@@ -94,7 +94,8 @@ fn the_tutorial_prints_what_it_shows() {
     for (shown, printed) in shown.iter().zip(&printed) {
         assert!(matches(shown, printed), "the page shows\n{shown}\nbut the output is\n{printed}");
     }
-    assert_eq!(fs::read_dir(home.path().join(".local/state/holdfast")).unwrap().count(), 1);
+    let states = fs::read_dir(home.path().join(".local/state/holdfast")).unwrap();
+    assert_eq!(states.flatten().filter(|state| !state.path().is_symlink()).count(), 1);
 }
 
 #[test]

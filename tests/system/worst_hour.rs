@@ -65,7 +65,8 @@ async fn a_restore_checks_first_and_takes_its_member_from_the_snapshot() {
 
 #[tokio::test]
 async fn the_snapshots_member_does_not_replace_that_of_another_cluster() {
-    let ((_etcd, site), mut other) = (backed_up().await, Etcd::start(any_etcd()).await);
+    let ((mut etcd, site), mut other) = (backed_up().await, Etcd::start(any_etcd()).await);
+    etcd.kill().await;
     other.stop().await;
     let data_dir = other.data_dir().display().to_string();
     let restore = site.on_vault(&["restore", "--data-dir", &data_dir]);

@@ -7,8 +7,8 @@ const INTRODUCTION: &str = "# Configuration
 
 These are the fields of `/etc/holdfast/agent.yaml`. `holdfast config init` writes a short file, \
 `holdfast config check` checks it, and `holdfast agent --reload` puts a change in force. Relative \
-paths start at the file's directory. Write durations as `90s`, `15min`, `36h` or `7d`, and sizes as \
-`512MiB` or `16GiB`.
+paths start at the file's directory. Write durations as `90s`, `15min`, `36h` or `7d`, and sizes \
+as `512MiB` or `16GiB`.
 ";
 
 /// The page, in Markdown.

@@ -27,7 +27,7 @@ pub struct Ambiguous {
 }
 
 impl Config {
-    /// Finds them in the file. The prunes of other nodes go on, so those are told the longer reading.
+    /// Finds them in the file. Other nodes go on pruning, so they are told the longer reading.
     /// A lock cannot be taken back, so its period stays in minutes.
     pub(super) fn lengthen_ambiguous(&mut self, file: &Node) {
         let as_months = |span: Duration| span.saturating_mul(31 * 24 * 60).min(duration::LONGEST);

@@ -20,7 +20,9 @@ impl Round<'_> {
         taken: &MemberSnapshot,
     ) -> Result<Option<String>, RoundError> {
         let (facts, own_id) = (vault.newest_facts().await?, taken.choice.status.cluster_id);
-        if [0, own_id].contains(&facts.etcd_cluster_id) {
+        // An empty etcd that was backed up by mistake has no claim to the vault.
+        let is_empty = facts.key_count == 0 && taken.restored().is_none();
+        if is_empty || [0, own_id].contains(&facts.etcd_cluster_id) {
             return Ok(None);
         }
         // What this agent has stored itself shows no other writer.

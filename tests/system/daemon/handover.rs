@@ -100,10 +100,11 @@ async fn clock_jumps_of_a_day_lose_nothing() {
 
 #[tokio::test]
 async fn the_log_goes_on_in_a_restored_cluster_but_not_in_a_foreign_one() {
-    let (etcd, foreign, site) =
+    let (mut etcd, foreign, site) =
         (Etcd::start(any_etcd()).await, Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     active(&site).await.stored(write(&etcd.client(), [put("logged", "", 0)]).await).await;
+    etcd.kill().await;
 
     write(&foreign.client(), [put("foreign", "", 0)]).await;
     reconfigure(&site, &etcd.endpoint(), &foreign.endpoint());

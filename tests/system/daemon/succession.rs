@@ -7,6 +7,7 @@ use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{Etcd, Options};
 use holdfast_tests::site::Site;
+use rustix::process::{Pid, Signal, kill_process};
 
 /// A cluster restored from the vault, and another machine whose agent has the same vault.
 async fn restored(site: &Site, from: &Etcd, options: &[&str]) -> (Etcd, Site) {
@@ -66,7 +67,11 @@ async fn production_wins_the_vault_back_but_an_old_node_does_not() {
     reconfigure(&site, "revisionLog:\n  recoveryPoint: 1s\n", "");
     let (rehearsal, other) = restored(&site, &production, &[]).await;
     write(&rehearsal.client(), [put("who", "rehearsal", 0)]).await;
+    // The rehearsal cannot reach production.
+    let process = Pid::from_raw(production.process().cast_signed()).unwrap();
+    kill_process(process, Signal::STOP).unwrap();
     other.back_up().await;
+    kill_process(process, Signal::CONT).unwrap();
     write(&production.client(), [put("who", "production", 0)]).await;
     site.back_up().await;
     assert!(other.refuse(&once(&other, &[])).await.contains("still writes"));
@@ -83,7 +88,7 @@ async fn production_wins_the_vault_back_but_an_old_node_does_not() {
 
 #[tokio::test]
 async fn a_cluster_that_was_restored_from_an_old_state_is_recognised() {
-    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     let (mut agent, client) = (active(&site).await, etcd.client());
     // These exist only in the log.
@@ -94,7 +99,15 @@ async fn a_cluster_that_was_restored_from_an_old_state_is_recognised() {
     contents::compact(&client, revision).await.unwrap();
     site.back_up().await;
     drop(agent);
-    let (old, other) = restored(&site, &etcd, &["--revision", "3", "--bump", "1000"]).await;
+    etcd.kill().await;
+    // Unlike `restore`, this leaves no record of the data's origin.
+    let other = site.neighbour();
+    let (file, data_dir) = (other.path("old.db").display().to_string(), other.path("data"));
+    site.succeed(&site.on_vault(&["vault", "export", "--revision", "3", "--to", &file])).await;
+    let to = data_dir.to_str().unwrap();
+    site.succeed(&["utl", "snapshot", "restore", &file, "--data-dir", to]).await;
+    let old = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data_dir)).await;
+    reconfigure(&other, &etcd.endpoint(), &old.endpoint());
     write(&old.client(), [put("after", "", 0)]).await;
     assert!(other.back_up().await.out.contains("restored from an earlier state"));
     assert_eq!(printed(&site, "ls").await, "a\nafter\nb\n");
@@ -116,8 +129,9 @@ async fn an_empty_cluster_is_advised_to_restore_and_a_foreign_one_may_take_over(
 
 #[tokio::test]
 async fn an_alarm_outlasts_a_failed_round_and_a_restart() {
-    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
+    etcd.kill().await;
     let (successor, other) = restored(&site, &etcd, &[]).await;
     assert!(other.back_up().await.out.contains("ALARM: the cluster's history differs"));
     std::fs::rename(other.keys(), other.path("away")).unwrap();
@@ -218,16 +232,18 @@ async fn deletions_of_keys_that_a_rolled_back_cluster_never_had_prove_nothing() 
 
 #[tokio::test]
 async fn a_new_epoch_of_an_idle_production_is_a_sign_of_life() {
-    let (production, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    let (mut production, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &production).await;
     let mut agent = active(&site).await;
     agent.stored(write(&production.client(), [put("who", "production", 0)]).await).await;
     let (_rehearsal, other) = restored(&site, &production, &[]).await;
     reconfigure(&other, "recoveryPoint: 1s", "recoveryPoint: 30s");
     drop(agent);
+    production.stop().await;
     let snapshots = site.snapshots().await.len();
     let mut second = Agent::start(&other, &[]);
     second.logged("Watching whether another cluster").await;
+    production.boot().await;
     let _restarted = active(&site).await;
     second.says(503, "another cluster still writes").await;
     assert_eq!(site.snapshots().await.len(), snapshots, "{}", second.tail());
@@ -400,16 +416,18 @@ async fn an_empty_vault_accepts_any_cluster_until_its_log_has_data() {
     put_each(&etcd, &["alive"; 3]).await;
     assert!(site.refuse(&once(&site, &[])).await.contains("not the cluster in the vault"));
     assert_eq!(printed(&site, "ls").await.lines().count(), 120);
+    etcd.kill().await;
     let (_successor, other) = restored(&site, &etcd, &[]).await;
     other.back_up().await;
 }
 
 #[tokio::test]
 async fn a_restore_of_the_first_state_is_no_emptied_cluster() {
-    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     put_routes(&etcd).await;
     site.back_up().await;
+    etcd.kill().await;
     let (_successor, other) = restored(&site, &etcd, &["--revision", "2"]).await;
     other.back_up().await;
     assert_eq!(printed(&site, "ls").await, "first\n");

@@ -163,7 +163,7 @@ async fn a_shorter_window_of_the_log_waits_for_the_operator() {
         assert!(said.contains(WEAKER) && said.contains("of revision log"), "{said}");
         assert_eq!(site.snapshots().await.len(), 3);
     }
-    assert_eq!(warnings(&prune(&site, &["--keep-last", "1", "--keep-log", "1m"]).await), "");
+    assert_eq!(warnings(&prune(&site, &["--keep-last", "1", "--keep-log", "1min"]).await), "");
 }
 
 #[tokio::test]
