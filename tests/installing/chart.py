@@ -146,7 +146,7 @@ class Chart(unittest.TestCase):
 
     def test_drills_can_be_switched_off(self):
         release = Release(config={"drill": None})
-        self.assertNotIn("drill", release.config)
+        self.assertIsNone(release.config["drill"])
         self.assert_agent_takes(release)
 
     def test_locks_and_hooks_reach_the_agent(self):

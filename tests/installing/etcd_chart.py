@@ -229,7 +229,7 @@ class EtcdChart(unittest.TestCase):
         release = Release(config={"run": run, "drill": None, "etcd": {"dialTimeout": "9s"}})
         self.assert_agent_takes(release)
         self.assertEqual(release.config()["run"], run)
-        self.assertNotIn("drill", release.config_text)
+        self.assertIn("drill: null", release.config_text)
         old, new = (it.members["template"]["metadata"] for it in (self.default, release))
         self.assertNotEqual(old, new)
 
