@@ -274,7 +274,7 @@ class Cluster:
             assert not lost, f"{member.name} lacks {sorted(lost)}"
         # Two clusters at once would take turns here.
         for before, after in itertools.pairwise(list(self.writes)):
-            assert after[1] > before[1] + (0 if before[2] == after[2] else 10**8), (before, after)
+            assert after[1] > before[1] + (0 if before[2] == after[2] else 10**4), (before, after)
 
     def tells_hooks(self, text: str) -> None:
         wait_for(f"the hook to hear {text!r}", lambda: text in self.hooks.read_text())

@@ -146,7 +146,7 @@ class Chart(unittest.TestCase):
 
     def test_drills_can_be_switched_off(self):
         release = Release(config={"drill": None})
-        self.assertIsNone(release.config["drill"])
+        self.assertIn("drill: null", release.config)
         self.assert_agent_takes(release)
 
     def test_locks_and_hooks_reach_the_agent(self):
@@ -312,6 +312,12 @@ class Chart(unittest.TestCase):
                 new.pod.setdefault("nodeSelector", {})[one["key"]] = ""
             if chart == CHART:
                 old.pod["dnsPolicy"] = "Default"
+            # Values without drills keep them off.
+            if not values:
+                self.assertEqual(new.config, "drill: null\n" + old.config)
+                for release in old, new:
+                    del release.objects["ConfigMap"]["data"]
+                    del release.objects["DaemonSet"]["spec"]["template"]["metadata"]["annotations"]
             self.assertEqual(new.objects, old.objects)
 
 

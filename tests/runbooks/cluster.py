@@ -141,7 +141,7 @@ class Site:
         node.put("/etc/holdfast/agent.env", STORE)
         # An agent that starts would drill at once, which takes time from the other machines.
         agent = re.sub(r"(?m)^(controlPlane|drill):.*\n(?: .*\n)*", "", (REPOSITORY / "etc/agent.yaml").read_text())
-        agent += "controlPlane: {}\n" * stores_files
+        agent += "drill: false\n" + "controlPlane: {}\n" * stores_files
         address = next(line for line in agent.splitlines() if line.startswith("  url: "))
         node.put("/etc/holdfast/agent.yaml", agent.replace(address, "  url: s3://backups/prod"))
         keys = (REPOSITORY / "etc/encryption.yaml").read_text()

@@ -142,6 +142,23 @@ impl BumpDecision {
         }
         Ok(BumpDecision { to: Some(to), reason })
     }
+
+    /// Decides for a snapshot file. Each member of a cluster may be restored from an export of its
+    /// own, and those must agree. So neither the clock nor a few later writes change the result.
+    ///
+    /// # Errors
+    /// As for [`BumpDecision::decide`].
+    pub fn for_file(
+        choice: BumpChoice,
+        revision: i64,
+        served: &Served,
+    ) -> Result<BumpDecision, BumpError> {
+        let mut decision = BumpDecision::decide(choice, revision, served, 0)?;
+        if choice == BumpChoice::Auto {
+            decision.to = decision.to.map(|to| to.saturating_add(MARGIN - to % MARGIN));
+        }
+        Ok(decision)
+    }
 }
 
 #[cfg(test)]
@@ -171,6 +188,16 @@ mod tests {
         }
         assert_eq!("7".parse(), Ok(BumpChoice::By(7)));
         assert!("0".parse::<BumpChoice>().is_err() && "-4".parse::<BumpChoice>().is_err());
+    }
+
+    #[test]
+    fn exports_of_one_state_agree_while_its_cluster_goes_on() {
+        for (known, recorded_ms) in [(0, 0), (950, NOW_MS), (500_000, NOW_MS + 60_000)] {
+            let served = Served { revision: known, recorded_ms };
+            let to = |choice| BumpDecision::for_file(choice, 900, &served).unwrap().to;
+            assert_eq!(to(BumpChoice::Auto), Some(2 * MARGIN));
+            assert_eq!(to(BumpChoice::By(1_000_000)), Some(1_000_900));
+        }
     }
 
     proptest! {

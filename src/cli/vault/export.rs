@@ -4,10 +4,10 @@ use crate::cli::consent::{self, Consent};
 use crate::cli::document::Document;
 use crate::cli::input::{Backup, InputArguments};
 use crate::cli::newer;
+use crate::cli::output;
 use crate::cli::place::check_outside;
 use crate::cli::point::{PointArguments, take_state};
 use crate::cli::progress::Progress;
-use crate::cli::{now_ms, output};
 use anyhow::{Context, bail};
 use clap::Args;
 use holdfast_policies::outcome::{Failure, Outcome, Permit};
@@ -62,7 +62,7 @@ pub(super) async fn export(
     let selected = take_state(selected, &vault, outcome);
     let state = StateReader::open(&mut vault, &selected).await?;
     let served = point::served(vault.chain(), &selected).await;
-    let bump = BumpDecision::decide(arguments.bump, state.revision(), &served, now_ms())?;
+    let bump = BumpDecision::for_file(arguments.bump, state.revision(), &served)?;
     let raised = bump
         .to
         .map(|to| format!("\nrevision raised to {to} ({})", bump.reason))

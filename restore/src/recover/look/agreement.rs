@@ -89,6 +89,16 @@ pub(crate) async fn is_behind(login: &ClientConfig, url: &str, revision: i64) ->
     agreed_revision(login, url).await.is_some_and(|it| it < revision)
 }
 
+/// Whether the member at `url` has not come from `revision` by writes, each of which takes an entry
+/// of the raft log. Then a restore has raised its revision, and compacted what could be compared.
+pub(crate) async fn is_raised_above(login: &ClientConfig, url: &str, revision: i64) -> bool {
+    let Some(client) = client(login, url) else { return false };
+    let Ok(Ok(status)) = timeout(TIMEOUT, client.members()[0].status()).await else { return false };
+    let gained = status.header.map_or(0, |header| header.revision.saturating_sub(revision));
+    // The two numbers are not of the same instant.
+    u64::try_from(gained).is_ok_and(|gained| gained / 2 > status.raft_index)
+}
+
 /// The revision of a linearizable read; `None` without a quorum.
 async fn agreed_revision(login: &ClientConfig, url: &str) -> Option<i64> {
     let header = timeout(TIMEOUT, client(login, url)?.members()[0].linearizable_header()).await;

@@ -489,7 +489,11 @@ impl Survey {
         let (own, login, url) = (local.related()?, &self.login, other.url.as_str());
         let theirs = other.seen.related().filter(|it| it.cluster_id == own.cluster_id)?;
         let may_be_ahead = other.seen.living().is_some() && own.revision > theirs.revision;
-        if may_be_ahead && agreement::is_behind(login, url, own.revision).await {
+        // A new member is at revision 1 until it has the leader's snapshot.
+        let may_be_old = (2..theirs.revision).contains(&own.revision);
+        if may_be_ahead && agreement::is_behind(login, url, own.revision).await
+            || may_be_old && agreement::is_raised_above(login, url, own.revision).await
+        {
             return Some(false);
         }
         let found = match agreement::of_running(login, [&self.local_url(), url]).await {
