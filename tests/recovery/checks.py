@@ -56,7 +56,9 @@ def expect_members(node, etcdctl, names):
     expect(not any(member.get("isLearner") for member in members), members)
     on(node, f"{etcdctl} endpoint health --cluster")
     revision = json.loads(on(node, f"{etcdctl} endpoint status -w json"))[0]["Status"]["header"]["revision"]
-    answers = json.loads(on(node, f"{etcdctl} endpoint hashkv --cluster --rev {revision} -w json"))
+    # Old versions refuse the number of a compacted revision, which that of an idle restored cluster is.
+    hashkv = f"{etcdctl} endpoint hashkv --cluster -w json"
+    answers = json.loads(on(node, f"{hashkv} --rev {revision} || {hashkv}").splitlines()[-1])
     expect(len({answer["HashKV"]["hash"] for answer in answers}) == 1, answers)
 
 

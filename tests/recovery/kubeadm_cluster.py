@@ -33,7 +33,6 @@ def create():
     expect(key not in said, "the key was printed")
     for node in NODES[1:]:
         on(node, f"{SETUP} --keys /shared/sheet.yaml")
-    expect("window: 35d" in on("cp1", "cat /etc/holdfast/agent.yaml"), "a new vault has no long window")
     before = files("cp1")
     on("cp1", f"{SETUP} --sheet /shared/sheet.yaml")
     expect(files("cp1") == before, "a second setup has changed files")

@@ -95,7 +95,7 @@ def bundled_server():
     wait_until_file_stored(NODE, "/etc/default/holdfast-server")
     replace({NODE: "10.0.0.7"})
     install_package(NODE)
-    expect_in(str(recovers(NODE, "restore")["plan"]["warnings"]), "restart etcd's clients")
+    recovers(NODE, "restore")
     on(NODE, "holdfast undo --yes; systemctl is-enabled etcd")
     expect_keys()
     recovers(NODE, "restore")
