@@ -1,6 +1,6 @@
 //! What a user gets who leaves every option out.
 
-use crate::daemon::logged::{active, put, reconfigure, write};
+use crate::daemon::logged::{active, printed, put, reconfigure, write};
 use crate::daemon::running::{DEFAULTS, cluster, configure};
 use crate::first_backup::{FROM, TO, User};
 use holdfast_peers::any_etcd;
@@ -231,6 +231,8 @@ async fn a_daemon_logs_and_drills_unasked_and_backs_up_with_an_ambiguous_retenti
     let mut agent = active(&site).await;
     agent.says(503, "nothing is pruned until retention.within").await;
     agent.stored(write(&etcd.client(), [put("key", "", 0)]).await).await;
+    let status = printed(&site, "status -o json").await;
+    assert!(status.contains(&format!("\"window_ms\": {}", 35 * 86_400_000_i64)), "{status}");
     agent.wait("a drill", |agent| agent.log().contains("Drill passed")).await;
     site.back_up_short("minutes or months").await;
     assert!(site.snapshots().await.iter().any(|first| first["number"] == 2));
