@@ -7,6 +7,7 @@ import base64
 import contextlib
 import http.client
 import json
+import os
 import random
 import shutil
 import subprocess
@@ -158,7 +159,7 @@ class Acts:
         if self.plot.random() < 0.25:
             self.vault = ["--from", self.folder / "vault", "--keys", self.folder / "keys.yaml"]
             subprocess.run([self.holdfast, "backup", "--endpoints", CLIENT, "--to", *self.vault[1:], "--init"], check=True,
-                           capture_output=True, timeout=300)
+                           capture_output=True, timeout=300, env={**os.environ, "XDG_STATE_HOME": str(self.folder / "state")})
         self.told.append("backup" + " in a vault" * bool(self.vault))
 
     def note(self, request):

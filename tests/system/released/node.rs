@@ -70,7 +70,7 @@ fn a_recovery_is_undone_with_its_files_data_and_units() {
     site.script("systemctl", "#!/bin/sh\necho \"$*\" >> calls; [ \"$1\" != is-active ]\n");
     let script = r#"touch holdfast; mount --bind "$0" holdfast
         mount --bind etc /etc; mount --bind var/lib /var/lib; mount -t tmpfs none /run
-        PATH=$PWD:$PATH holdfast undo --yes"#;
+        PATH=$PWD:$PATH holdfast undo --yes --bump none"#;
     let words = ["-rmnpf", "--mount-proc", "--kill-child", "bash", "-ec", script];
     let mut command = site.command_of(Path::new("unshare"), &words);
     run(command.arg(holdfast_peers::holdfast()).current_dir(site.path("")));
