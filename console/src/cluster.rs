@@ -4,16 +4,16 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail};
 use futures::future::try_join;
 use holdfast_fleet::{Fleet, Line, Location, OpenVault};
 use holdfast_kube::state::Reader;
+use holdfast_restore::browse::{SensitivePrefixes, sensitive_prefixes};
 use holdfast_restore::objects::keys;
 use holdfast_restore::plan::shell_line;
-use holdfast_vault::access::{AccessError, sha256};
+use holdfast_vault::access::sha256;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::format::hex;
-use holdfast_vault::{StoreError, agents, status};
 
 use crate::point::{Clock, Point};
 use crate::query::Query;
@@ -131,26 +131,14 @@ impl Request<'_> {
 
     /// The prefixes of the console's flags and of every agent's `sensitivePrefixes`.
     pub(crate) async fn sensitive_prefixes(&self) -> anyhow::Result<Vec<Vec<u8>>> {
-        let (access, given) = (self.chain().access(), &self.console.settings.sensitive_prefixes);
-        let (status, records) = futures::join!(status::read(access), agents::read(access));
-        let status = match status {
-            Err(AccessError::Store(StoreError::NotFound { .. })) => None,
-            Err(AccessError::Store(error)) if !error.is_lost_or_unavailable() => {
-                return Err(error.into());
-            }
-            status => Some(status.map_err(|error| error.to_string())),
-        };
-        let mut all = given.clone();
-        for content in records?.into_iter().map(|record| record.content).chain(status) {
-            match content {
-                Ok(own) => all.extend(own.sensitive_prefixes.into_iter().map(String::into_bytes)),
-                Err(error) => ensure!(
-                    !given.is_empty(),
-                    "it is not known which keys an agent calls sensitive, so start the console \
-                     with --sensitive-prefix: {error}"
-                ),
-            }
+        let given = &self.console.settings.sensitive_prefixes;
+        let SensitivePrefixes { known, damage } = sensitive_prefixes(self.chain()).await?;
+        if let Some(error) = damage.filter(|_| given.is_empty()) {
+            bail!(
+                "it is not known which keys an agent calls sensitive, so start the console with \
+                 --sensitive-prefix: {error}"
+            );
         }
-        Ok(all)
+        Ok([known, given.clone()].concat())
     }
 }

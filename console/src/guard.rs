@@ -123,6 +123,7 @@ impl Guard {
                     .into_response()
             }
             login::PATH => self.log_in(request).await,
+            login::LOGOUT_PATH if request.method() == Method::POST => self.log_out(headers),
             _ if self.has_session(headers) => next.run(request).await,
             _ => self.login_page(false, &request.uri().to_string()),
         }
@@ -163,14 +164,29 @@ impl Guard {
         })
     }
 
+    /// The values of the session's cookie.
+    fn secrets<'a>(&'a self, headers: &'a HeaderMap) -> impl Iterator<Item = &'a str> {
+        let lines = headers.get_all(header::COOKIE).iter();
+        let cookies = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+        let pairs =
+            cookies.filter_map(|cookie| str::from_utf8(cookie).ok()?.trim().split_once('='));
+        pairs.filter(|(name, _)| *name == self.cookie_name).map(|(_, secret)| secret)
+    }
+
     fn has_session(&self, headers: &HeaderMap) -> bool {
-        headers.get_all(header::COOKIE).iter().any(|line| {
-            let line = String::from_utf8_lossy(line.as_bytes());
-            let mut cookies = line.split(';').filter_map(|cookie| cookie.trim().split_once('='));
-            cookies.any(|(name, secret)| {
-                name == self.cookie_name && self.login.has_session(secret, now_ms())
-            })
-        })
+        self.secrets(headers).any(|secret| self.login.has_session(secret, now_ms()))
+    }
+
+    fn cookie(&self, secret: &str, seconds: i64) -> [(header::HeaderName, String); 1] {
+        let (name, secure) = (&self.cookie_name, if self.is_secure { "; Secure" } else { "" });
+        let path = if self.base().is_empty() { "/" } else { self.base() };
+        let attributes = format!("Path={path}; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}");
+        [(header::SET_COOKIE, format!("{name}={secret}; {attributes}"))]
+    }
+
+    fn log_out(&self, headers: &HeaderMap) -> Response {
+        self.secrets(headers).for_each(|secret| self.login.end_session(secret));
+        (self.cookie("", 0), Redirect::to(&format!("{}/", self.base()))).into_response()
     }
 
     async fn log_in(&self, request: Request) -> Response {
@@ -199,14 +215,7 @@ impl Guard {
                     .login_page(head.method == Method::POST || head.uri.query().is_some(), next);
             }
         };
-        let (name, seconds) = (&self.cookie_name, SESSION_MS / 1000);
-        let secure = if self.is_secure { "; Secure" } else { "" };
-        let path = if self.base().is_empty() { "/" } else { self.base() };
-        let cookie = format!(
-            "{name}={}; Path={path}; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}",
-            *session
-        );
-        ([(header::SET_COOKIE, cookie)], target).into_response()
+        (self.cookie(&session, SESSION_MS / 1000), target).into_response()
     }
 
     fn login_page(&self, was_refused: bool, next: &str) -> Response {

@@ -15,6 +15,7 @@ use zeroize::Zeroizing;
 use crate::lock;
 
 pub(crate) const PATH: &str = "/login";
+pub(crate) const LOGOUT_PATH: &str = "/logout";
 pub(crate) const SESSION_MS: i64 = 12 * 3_600_000;
 const LINK_MS: i64 = 15 * 60_000;
 /// A further login ends the oldest session.
@@ -110,6 +111,11 @@ impl Login {
     pub(crate) fn has_session(&self, secret: &str, now_ms: i64) -> bool {
         let token = Token::of(secret);
         lock(&self.sessions).iter().any(|session| session.admits(token, now_ms))
+    }
+
+    pub(crate) fn end_session(&self, secret: &str) {
+        let token = Token::of(secret);
+        lock(&self.sessions).retain(|session| session.token != token);
     }
 
     fn begin_session(&self, now_ms: i64) -> Option<Zeroizing<String>> {

@@ -4,8 +4,9 @@
 //! a value. Diffs and summaries are computed after the masking, and a hidden value shows only
 //! whether it is the same as in the other version.
 //!
-//! This file decides how much of a value is hidden, and `fields` hides it. `names` knows the
-//! fields that hold credentials, and `embedded` finds them in texts.
+//! This file decides how much of a value is hidden, and `fields` hides it. By default only the
+//! fields are shown that `holdfast_kube` lists as safe. Below a prefix of `--show-values`, `names`
+//! guesses the fields that hold credentials, and `embedded` finds them in texts.
 
 mod embedded;
 mod fields;
@@ -16,9 +17,8 @@ mod summary;
 #[cfg(test)]
 mod tests;
 
-use holdfast_kube::deletions::recorded_release;
-use holdfast_kube::key_ids::{MARK, is_sensitive};
 use holdfast_kube::print::diff;
+use holdfast_kube::secrecy::{Secrecy, Secret};
 use holdfast_kube::state::Reader;
 use holdfast_kube::{DecodeError, Object, ReadError};
 use holdfast_restore::browse::{BrowseError, KeyEntry, as_text, get, is_kubernetes, value_patch};
@@ -28,7 +28,7 @@ use holdfast_vault::chain::Chain;
 use serde_json::Value;
 
 use fields::Rule;
-pub(crate) use history::{History, HistoryPage};
+pub(crate) use history::{Change, History, HistoryPage, change_id};
 pub(crate) use lines::Masked;
 
 const SECRET: &str = "The values of Secrets and Helm releases are not sent to this browser.";
@@ -36,6 +36,8 @@ const ENCRYPTED: &str = "The API server has encrypted this value, so its content
 const SENSITIVE: &str = "This key has a sensitive prefix, so its content is hidden.";
 const NOT_ALLOWED: &str = "Raw values may hold credentials. To see this one, start the console \
     with --show-values and a prefix of its key.";
+const NAMED: &str = "This key is named like a credential, so its value is hidden.";
+const NOT_SAFE: &str = "Fields that may hold free text are hidden.";
 const UNREADABLE: &str = "This object cannot be decoded; `holdfast kube get` says why.";
 const INCOMPLETE: &str = "Fields that this version of Holdfast does not know are left out.";
 const BINARY: &str = "This value is not text; `holdfast get` prints it.";
@@ -44,10 +46,10 @@ const BINARY: &str = "This value is not text; `holdfast get` prints it.";
 pub(crate) struct Mask<'a> {
     /// Decrypts and decodes objects.
     pub(crate) reader: &'a Reader,
-    /// Values that are no objects are shown only below these prefixes.
+    /// Free text is shown only below these prefixes.
     pub(crate) allowed: &'a [Vec<u8>],
-    /// No content is shown below these, even if it is allowed.
-    pub(crate) sensitive: &'a [Vec<u8>],
+    /// No content of a secret value is shown, even if it is allowed.
+    pub(crate) secrecy: Secrecy,
 }
 
 /// A value before the masking.
@@ -90,7 +92,7 @@ impl Mask<'_> {
         let pair = self.pair(entries);
         match pair.plain.map_or(pair.sides[0] == pair.sides[1], |[old, new]| old == new) {
             true => pair.whole().with_note("The content is the same in both versions."),
-            false => Masked::of_diff(&pair.patch()).with_note(pair.note),
+            false => pair.noted(Masked::of_diff(&pair.patch())),
         }
     }
 
@@ -114,41 +116,50 @@ impl Mask<'_> {
             let json = value.escape_ascii().to_string().into();
             Decoded { json, plain: None, rule: Rule::All, note }
         };
-        let parts = self.reader.layout.parts(key);
-        let secrecy = match parts {
-            Some(parts) if parts[0] == "secrets" || recorded_release(parts).is_some() => {
-                Some(SECRET)
-            }
-            _ if value.starts_with(MARK) => Some(ENCRYPTED),
-            _ => is_sensitive(key, value, self.sensitive).then_some(SENSITIVE),
-        };
-        let is_allowed = self.allowed.iter().any(|prefix| key.starts_with(prefix));
-        let read = match parts.is_some() || is_allowed && is_kubernetes(key, value) {
+        let prefix = self.allowed.iter().filter(|own| key.starts_with(own)).map(Vec::len).max();
+        let is_object = self.reader.layout.parts(key).is_some();
+        let read = match is_object || prefix.is_some() && is_kubernetes(key, value) {
             true => object(self.reader, entry),
             false => Err(DecodeError::NotAnObject.into()),
         };
-        match (read, secrecy) {
-            (Ok(object), _) => Decoded::of_object(object, secrecy),
-            (Err(_), Some(note)) => hidden(note),
-            (Err(ReadError::Decode(DecodeError::NotAnObject)), None) => match is_allowed {
-                true => as_text(value).map_or_else(|| hidden(BINARY), Decoded::of_text),
-                false => hidden(NOT_ALLOWED),
+        let secret = self.secrecy.of(key, value, read.as_ref().ok().map(|object| &object.json));
+        let secret = secret.map(|reason| match reason {
+            Secret::Kind => SECRET,
+            Secret::Encrypted => ENCRYPTED,
+            Secret::Prefix => SENSITIVE,
+        });
+        match (read, secret, prefix) {
+            (Ok(object), Some(note), _) => Decoded::of_object(object, Rule::Content, note),
+            (Ok(object), None, Some(prefix)) if is_object && self.reveals_object(key, prefix) => {
+                Decoded::of_object(object, Rule::Known, "")
+            }
+            (Ok(object), None, _) => Decoded::of_object(object, Rule::Unsafe, NOT_SAFE),
+            (Err(_), Some(note), _) => hidden(note),
+            (Err(ReadError::Decode(DecodeError::NotAnObject)), None, prefix) => match prefix {
+                None => hidden(NOT_ALLOWED),
+                Some(prefix) if names::is_key_of_credential(key, prefix) => hidden(NAMED),
+                Some(_) => as_text(value).map_or_else(|| hidden(BINARY), Decoded::of_text),
             },
             // The error's own text may quote the value.
-            (Err(_), None) => hidden(UNREADABLE),
+            (Err(_), None, _) => hidden(UNREADABLE),
         }
+    }
+
+    /// A prefix of so many bytes must reach below the API server's own. One such as `/`, which was
+    /// given for plain keys, must not reveal all objects.
+    fn reveals_object(&self, key: &[u8], prefix: usize) -> bool {
+        let mut own = self.reader.layout.prefixes().iter();
+        own.any(|own| key.starts_with(own.as_bytes()) && own.len() < prefix)
+            && !names::is_key_of_credential(key, prefix)
     }
 }
 
 impl<'a> Decoded<'a> {
-    fn of_object(Object { mut json, unknown }: Object, secrecy: Option<&'static str>) -> Self {
+    fn of_object(Object { mut json, unknown }: Object, rule: Rule, note: &'static str) -> Self {
         if let Some(Value::Object(metadata)) = json.get_mut("metadata") {
             metadata.retain(|name, _| name != "managedFields" && name != "resourceVersion");
         }
-        let (rule, note) = match secrecy.or(fields::is_secret(&json).then_some(SECRET)) {
-            Some(note) => (Rule::Content, note),
-            None => (Rule::Known, if unknown.is_empty() { "" } else { INCOMPLETE }),
-        };
+        let note = if unknown.is_empty() || rule == Rule::Content { note } else { INCOMPLETE };
         Decoded { json, plain: None, rule, note }
     }
 
@@ -164,13 +175,19 @@ impl Pair<'_> {
     fn patch(&self) -> String {
         self.plain.map(value_patch).unwrap_or_else(|| {
             let [old, new] = self.sides.clone().map(|side| side.map(Object::from));
-            diff::unified(old.as_ref(), new.as_ref(), true)
+            diff::unified(old.as_ref(), new.as_ref(), false)
         })
     }
 
     /// The later version.
     fn whole(mut self) -> Masked {
         (self.sides[0], self.plain) = (None, self.plain.map(|[_, new]| [None, new]));
-        Masked::of_added(&self.patch()).with_note(self.note)
+        self.noted(Masked::of_added(&self.patch()))
+    }
+
+    fn noted(&self, mut masked: Masked) -> Masked {
+        masked.has_sides = self.sides.each_ref().map(Option::is_some);
+        let is_needless = self.note == NOT_SAFE && !masked.hides();
+        masked.with_note(if is_needless { "" } else { self.note })
     }
 }

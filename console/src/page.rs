@@ -34,7 +34,8 @@ pub(crate) struct Frame {
     pub(crate) tabs: Vec<Link>,
     pub(crate) heading: Option<Heading>,
     pub(crate) care: Vec<String>,
-    pub(crate) shows_names: bool,
+    /// What the pages leave out.
+    limit: &'static str,
     pub(crate) time: String,
     pub(crate) content: String,
 }
@@ -77,6 +78,11 @@ impl Page {
         Ok(Page::Content(StatusCode::OK, template.render()?))
     }
 
+    /// A view whose form has a mistake, which the view names.
+    pub(crate) fn rejected(template: &impl Template) -> anyhow::Result<Page> {
+        Ok(Page::Content(StatusCode::UNPROCESSABLE_ENTITY, template.render()?))
+    }
+
     pub(crate) fn error(status: StatusCode, title: &str, text: &str) -> Page {
         Page::Content(status, ErrorCard { title, text }.to_string())
     }
@@ -94,7 +100,11 @@ impl Frame {
             base: console.base.clone(),
             title: title.to_owned(),
             tabs: vec![Link { text: "Clusters".into(), href: home, is_current: false }],
-            shows_names: console.settings.level == Level::Browse,
+            limit: match console.settings.level {
+                Level::Status => "Health only",
+                Level::Browse if console.settings.shown_prefixes.is_empty() => "Free text hidden",
+                Level::Browse => "Some values shown",
+            },
             time: text::time(now_ms),
             ..Frame::default()
         }
@@ -116,9 +126,9 @@ impl Frame {
 impl Badge {
     pub(crate) fn of(line: &Line) -> Badge {
         let (class, sign) = match line.state {
-            State::NotRecoverable | State::Problem => ("bad", '✕'),
+            State::NotRecoverable | State::Problem | State::Unreadable => ("bad", '✕'),
             State::Warning => ("warn", '▲'),
-            State::Unreadable | State::Unproven => ("unknown", '?'),
+            State::Unproven => ("unknown", '?'),
             State::Reading => ("unknown", '…'),
             State::Protected => ("ok", '✓'),
         };

@@ -137,8 +137,9 @@ impl Line {
             State::Problem | State::Warning => {
                 self.verdict.failures().next().map_or("etcd needs care", |first| title(first.check))
             }
-            State::Unreadable => "Unknown",
+            State::Unreadable => "Vault unreadable",
             State::Reading => "Reading",
+            State::Unproven if self.last_drill_result().is_none() => "No drill yet",
             State::Unproven => "Not proven",
             State::Protected => "Protected",
         }

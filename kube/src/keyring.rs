@@ -66,7 +66,7 @@ pub struct Unopened {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Reason {
     /// No key has its name.
-    #[error("which is missing")]
+    #[error("which is missing; give the API server's file with --encryption-config")]
     Missing,
     /// One has, but does not open it.
     #[error("but the key of that name does not open it")]

@@ -22,6 +22,7 @@ pub mod providers;
 pub mod resources;
 pub mod revert;
 mod schema;
+pub mod secrecy;
 pub mod selection;
 pub mod selector;
 pub mod serve;

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::decode::{DecodeError, Extent, Unknown, decode};
-use crate::keyring::{Keyring, Unopened};
+use crate::keyring::{Keyring, Reason, Unopened};
 use crate::schema::SCHEMA;
 use crate::served;
 
@@ -28,6 +28,13 @@ pub enum ReadError {
     /// The place where a [`crate::State`] keeps it has failed.
     #[error("cannot read the value from its temporary file: {0}")]
     Storage(String),
+}
+
+impl ReadError {
+    /// Whether the API server's EncryptionConfiguration would help.
+    pub fn lacks_key(&self) -> bool {
+        matches!(self, ReadError::Unopened(it) if it.reason == Reason::Missing)
+    }
 }
 
 impl From<Value> for Object {

@@ -4,12 +4,14 @@ pub(crate) mod columns;
 pub mod diff;
 pub mod jsonpath;
 mod list;
+mod safe;
 mod secret;
 pub mod yaml;
 
 use std::borrow::Cow;
 
 pub use list::{Format, Options, Printer};
+pub use safe::Position;
 pub use secret::harmless_fields;
 
 use crate::layout::Place;

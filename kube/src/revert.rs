@@ -226,9 +226,9 @@ impl<'a> Revert<'a> {
     }
 
     /// The hunks from the present content to the one that it writes.
-    pub fn diff(&self, shows_secrets: bool) -> String {
+    pub fn diff(&self, hides: bool) -> String {
         let [before, after] = [&self.live.object, &self.result].map(fields::editable);
-        diff::unified(Some(&before), Some(&after), shows_secrets)
+        diff::unified(Some(&before), Some(&after), hides)
     }
 
     /// The fields that keep their present values, each with the controller that has set it.
@@ -258,6 +258,11 @@ impl<'a> Revert<'a> {
 }
 
 impl Applied<'_> {
+    /// etcd's revision of the write.
+    pub fn revision(&self) -> Option<i64> {
+        self.revert.result.text("/metadata/resourceVersion").parse().ok()
+    }
+
     /// Reads the written object again and again for this long, since a controller may object.
     ///
     /// # Errors

@@ -117,6 +117,12 @@ impl Schema {
         &self.messages[place]
     }
 
+    /// The message of an `apiVersion` and a `kind`.
+    pub(crate) fn message_of(&self, names: (&str, &str)) -> Option<usize> {
+        let kinds: &HashMap<(&str, &str), Kind> = &self.kinds;
+        kinds.get(&names).map(|kind| kind.message)
+    }
+
     pub(crate) fn place_of(&self, name: &str) -> Option<usize> {
         self.places.get(name).copied()
     }

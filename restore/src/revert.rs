@@ -4,23 +4,28 @@
 //! holds what the plan replaces, and [`write()`] needs a permit. Afterwards the keys
 //! are compared again, and only that comparison says whether etcd has the wanted state.
 //!
+//! With the end of an event in its [`Scope`], a plan has only the keys that the event has written.
+//! Every printed command has that end.
+//!
 //! Nothing is kept between runs: a second run plans what the first one has left.
 
 mod cover;
 pub mod deleted;
+mod event;
 mod live;
 mod plan;
+mod scope;
 mod write;
 
 pub use cover::{Cover, newest_point, wait_for_log};
-pub use plan::{Action, Extent, Plan, Step};
+pub use plan::{Action, Plan, Step};
+pub use scope::{Extent, Scope};
 pub use write::{Written, write};
 
 use holdfast_api::client::ClientError;
 
 use crate::read::browse::BrowseError;
 use crate::read::point::PointError;
-use crate::support::shell::{shell_line, shell_word};
 
 /// Why keys cannot be reverted.
 #[derive(Debug, thiserror::Error)]
@@ -41,15 +46,12 @@ pub enum RevertError {
         .0.escape_ascii()
     )]
     Kubernetes(Vec<u8>),
-}
-
-/// The command that reverts a key or a prefix.
-pub fn command_line(key: &[u8], flags: &[String]) -> String {
-    let (flags, word) = (shell_line(flags), shell_word(key));
-    match key.starts_with(b"-") {
-        true => format!("holdfast revert {flags} -- {word}"),
-        false => format!("holdfast revert {word} {flags}"),
-    }
+    /// The event ends in this revision, before it has begun.
+    #[error("--through {0} must be above the revision to go back to")]
+    EndsTooEarly(i64),
+    /// The event ends in this revision, which is newer than the vault.
+    #[error("the vault does not have revision {0} yet; run `holdfast backup`")]
+    EndsTooLate(i64),
 }
 
 /// Whether etcd has refused a call with this text. Its messages are part of its API.

@@ -4,10 +4,12 @@
 //! unchanged.
 
 use base64::Engine;
-use holdfast_restore::browse::KeyEntry;
+use holdfast_policies::outcome::{Kind, Outcome};
+use holdfast_restore::browse::{self, KeyEntry, SensitivePrefixes};
 use holdfast_restore::select::Selected;
 pub(crate) use holdfast_restore::text::printable;
 use holdfast_vault::Vault;
+use holdfast_vault::chain::Chain;
 use serde_json::{Map, Value, json};
 use std::io::Write;
 
@@ -15,6 +17,19 @@ use std::io::Write;
 pub(crate) fn revision(vault: &Vault, selected: &Selected) -> i64 {
     let entry = vault.chain().catalogue().get(selected.number);
     selected.revision(entry.map_or(0, |entry| entry.revision))
+}
+
+/// The prefixes of the keys whose values a diff hides. That is all keys if they are not known.
+pub(crate) async fn sensitive_prefixes(chain: &Chain, outcome: &Outcome) -> Vec<Vec<u8>> {
+    let error = match browse::sensitive_prefixes(chain).await {
+        Ok(SensitivePrefixes { known, damage: None }) => return known,
+        Ok(SensitivePrefixes { damage: Some(error), .. }) => error,
+        Err(error) => error.to_string(),
+    };
+    let text =
+        format!("it is not known which keys are sensitive, so all values are hidden: {error}");
+    outcome.add(Kind::DetailUnreadable, text);
+    vec![Vec::new()]
 }
 
 /// `key` as text, and `key_base64` if the key is not UTF-8.

@@ -87,7 +87,7 @@ fn print(
         let (summary, (_, is_prefix)) =
             (deleted::summary(deletion), deleted::shared_name(deletion));
         let began = deletion.began();
-        let flags = [past.options_before(began), arguments.backup.flags()].concat();
+        let flags = [past.earlier_history_options(began), arguments.backup.flags()].concat();
         let command = deleted::command(past, deletion, &flags).ok();
         if arguments.output == Output::Json {
             entries.push(json!({

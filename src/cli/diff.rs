@@ -1,6 +1,6 @@
 //! `holdfast diff`: the keys that differ between two states. Exit codes are those of diff(1).
 
-use super::browse::{key_json, printable, put, revision};
+use super::browse::{key_json, printable, put, revision, sensitive_prefixes};
 use super::contract::Output;
 use super::document::Document;
 use super::input::InputArguments;
@@ -57,6 +57,13 @@ pub(crate) struct DiffArguments {
     output: Output,
 }
 
+/// What patches are made of.
+struct Tables {
+    sides: [KeyTable; 2],
+    /// The prefixes of the keys whose values stay hidden.
+    sensitive: Vec<Vec<u8>>,
+}
+
 pub(crate) fn run(arguments: &DiffArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     runtime()?.block_on(async {
         let which = arguments.first.more_open(&arguments.second);
@@ -76,7 +83,8 @@ pub(crate) fn run(arguments: &DiffArguments, outcome: &Outcome) -> anyhow::Resul
         if arguments.patch && !changes.is_empty() {
             let range = KeyRange { key: prefix, is_prefix: true };
             let old = KeyTable::read(&chain, &first.0, &range).await?;
-            tables = Some([old, KeyTable::read(&chain, &second.0, &range).await?]);
+            let sides = [old, KeyTable::read(&chain, &second.0, &range).await?];
+            tables = Some(Tables { sides, sensitive: sensitive_prefixes(&chain, outcome).await });
         }
         drop(progress);
         let side = |(selected, revision): &(Selected, i64)| {
@@ -144,10 +152,11 @@ async fn explain(
 /// Calls `each` for the changed keys in their order, with a patch if there are `tables`.
 fn for_each(
     changes: &Changes,
-    tables: Option<&[KeyTable; 2]>,
+    tables: Option<&Tables>,
     mut each: impl FnMut(&[u8], Change, Option<String>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let mut rows = tables.map(|tables| join(tables.each_ref())).into_iter().flatten().peekable();
+    let mut rows =
+        tables.map(|tables| join(tables.sides.each_ref())).into_iter().flatten().peekable();
     for (key, change) in changes {
         let mut text = None;
         while let Some(row) = rows.next_if(|row| {
@@ -155,7 +164,7 @@ fn for_each(
         }) {
             let [old, new] = row?;
             if old.iter().chain(&new).any(|entry| entry.key == *key) {
-                text = Some(patch(old.as_ref(), new.as_ref()));
+                text = tables.map(|own| patch([old.as_ref(), new.as_ref()], &own.sensitive));
             }
         }
         each(key, *change, text)?;
@@ -163,7 +172,7 @@ fn for_each(
     Ok(())
 }
 
-fn print(changes: &Changes, tables: Option<&[KeyTable; 2]>, raw: bool) -> anyhow::Result<()> {
+fn print(changes: &Changes, tables: Option<&Tables>, raw: bool) -> anyhow::Result<()> {
     let escape = std::io::stdout().is_terminal() && !raw;
     let mut out = output::data();
     for_each(changes, tables, |key, change, patch| {
@@ -186,7 +195,7 @@ fn print(changes: &Changes, tables: Option<&[KeyTable; 2]>, raw: bool) -> anyhow
 
 fn print_json(
     changes: &Changes,
-    tables: Option<&[KeyTable; 2]>,
+    tables: Option<&Tables>,
     [first, second]: [Value; 2],
 ) -> anyhow::Result<()> {
     let (mut lists, mut bytes) = (BTreeMap::<Change, Vec<Value>>::new(), 0);

@@ -158,7 +158,8 @@ fn of_revert(error: &RevertError) -> Option<Failure> {
         RevertError::Browse(error) => of_browse(error),
         RevertError::Point(error) => of_point(error),
         RevertError::Etcd(error) => of_cause(error),
-        RevertError::Kubernetes(_) => Some(Failure::Refused),
+        RevertError::Kubernetes(_) | RevertError::EndsTooEarly(_) => Some(Failure::Refused),
+        RevertError::EndsTooLate(_) => Some(Failure::NotFound),
     }
 }
 

@@ -17,10 +17,10 @@ use super::{Ended, given_flags, runtime};
 use crate::cli::document::Document;
 use anyhow::ensure;
 use clap::{Args, Subcommand};
-use holdfast_kube::keyring::Reason;
 use holdfast_kube::layout::{Layout, Place};
 use holdfast_kube::print::title;
 use holdfast_kube::resources::Resources;
+use holdfast_kube::secrecy::Secrecy;
 use holdfast_kube::selection::{Selection, Target};
 use holdfast_kube::selector::Selector;
 use holdfast_kube::state::Reader;
@@ -143,6 +143,13 @@ impl Source {
         }
     }
 
+    /// What tells the objects that a diff hides; `None` if it hides none.
+    async fn secrecy(&self, hides: bool, outcome: &Outcome) -> Option<Secrecy> {
+        let layout = hides.then(|| self.reader.layout.clone())?;
+        let prefixes = super::browse::sensitive_prefixes(self.vault.chain(), outcome).await;
+        Some(Secrecy { layout, prefixes })
+    }
+
     fn has_log(&self) -> bool {
         !self.vault.head().log_epochs().is_empty()
     }
@@ -233,8 +240,7 @@ impl Problems<'_> {
             }
             Err(error) => {
                 self.unreadable += 1;
-                self.lacks_key |=
-                    matches!(error, ReadError::Unopened(it) if it.reason == Reason::Missing);
+                self.lacks_key |= error.lacks_key();
                 if self.unreadable <= MOST_PRINTED {
                     errln!("holdfast: {}: {error}", title(place));
                 }
@@ -245,16 +251,18 @@ impl Problems<'_> {
 
     /// Fails if something could not be read.
     fn finish(self) -> anyhow::Result<()> {
-        let advice = if self.lacks_key {
-            "; give the API server's keys with --encryption-config"
-        } else {
-            ""
-        };
         let count = holdfast_restore::text::count(self.unreadable, "value");
         let kind = if self.lacks_key { Failure::WrongKey } else { Failure::Damaged };
-        ensure!(self.unreadable == 0, kind.because(format!("{count} cannot be read{advice}")));
+        ensure!(self.unreadable == 0, kind.because(format!("{count} cannot be read")));
         Ok(())
     }
+}
+
+/// Whether a diff hides the object that a state has in a place.
+fn is_secret(secrecy: Option<&Secrecy>, state: &State, place: &Place) -> anyhow::Result<bool> {
+    let Some((secrecy, entry)) = secrecy.zip(state.get(place)) else { return Ok(false) };
+    let ((key, value), object) = (entry.stored()?, entry.object().ok());
+    Ok(secrecy.of(key, &value, object.as_ref().map(|object| &object.json)).is_some())
 }
 
 /// A duration such as 1d, or a time; as milliseconds since 1970.

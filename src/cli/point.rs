@@ -144,6 +144,11 @@ impl PointArguments {
         self.deleted_keys().is_some()
     }
 
+    /// Whether it depends on the last deletion of any key with a prefix.
+    pub(crate) fn is_by_deletion_of_prefix(&self) -> bool {
+        self.before_delete_prefix.is_some()
+    }
+
     /// Whether the newest snapshot is chosen, without the log after it.
     pub(crate) fn is_latest(&self) -> bool {
         self.snapshot.as_ref().is_some_and(|word| word.parse() == Ok(Selector::Latest))

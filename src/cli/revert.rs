@@ -18,7 +18,7 @@ use clap::{Arg, Args};
 use connection::Connection;
 use holdfast_policies::outcome::{Caveat, Failure, Kind, Outcome};
 use holdfast_restore::browse::{KeyRange, is_kubernetes};
-use holdfast_restore::revert::{self, Cover, Extent, Plan, RevertError};
+use holdfast_restore::revert::{self, Action, Cover, Extent, Plan, RevertError, Scope};
 use holdfast_restore::select::Selected;
 use holdfast_restore::text;
 use holdfast_vault::Vault;
@@ -32,8 +32,8 @@ use std::time::Duration;
 #[derive(Args)]
 #[command(
     override_usage = "holdfast revert [OPTIONS] <KEY> <--time|--revision|--before-delete>",
-    after_help = "Keys with a lease belong to their clients: such a key returns only while its \
-    lease lives, and is never taken from another lease.\n\
+    after_help = "Keys with a lease belong to their clients: a revert writes no key that \
+    had a lease or has one.\n\
     Exit code 0: etcd has the wanted state, 1: it has not.",
     mut_group("PointArguments", |group| group.required(true)),
     mut_arg("snapshot", |flag| flag.help("The snapshot's number, or `latest`")),
@@ -50,6 +50,12 @@ pub(crate) struct RevertArguments {
     prefix: bool,
     #[command(flatten)]
     which: PointArguments,
+    /// Undo only the writes up to this revision, and skip the keys that were written after it
+    #[arg(long, value_name = "REVISION", conflicts_with_all = ["before_delete", "before_delete_prefix"])]
+    through: Option<i64>,
+    /// Undo only the deletions among those writes; each key gets the last value that it had
+    #[arg(long, requires = "through", conflicts_with_all = ["prune", "only_missing"])]
+    deleted: bool,
     /// Also delete the keys that were made since
     #[arg(long)]
     prune: bool,
@@ -92,12 +98,15 @@ struct Run<'a> {
     arguments: &'a RevertArguments,
     outcome: &'a Outcome,
     connection: Connection,
-    selected: Selected,
-    /// The revision of `selected`.
+    /// The revision to go back to.
     revision: i64,
+    /// The flags that name its history, if the cluster was restored since.
+    history: Vec<String>,
     plan: Plan,
     /// What the vault held at the time of the plan.
     cover: Cover,
+    /// The prefixes of the keys whose values no patch shows.
+    sensitive: Vec<Vec<u8>>,
 }
 
 pub(crate) fn run(arguments: &RevertArguments, outcome: &Outcome) -> anyhow::Result<Document> {
@@ -121,9 +130,10 @@ pub(crate) fn run(arguments: &RevertArguments, outcome: &Outcome) -> anyhow::Res
 
 impl RevertArguments {
     fn extent(&self) -> Extent {
-        match (self.only_missing, self.prune) {
-            (true, _) => Extent::Missing,
-            (_, true) => Extent::All,
+        match self {
+            RevertArguments { deleted: true, .. } => Extent::Deleted,
+            RevertArguments { only_missing: true, .. } => Extent::Missing,
+            RevertArguments { prune: true, .. } => Extent::All,
             _ => Extent::Changed,
         }
     }
@@ -187,10 +197,20 @@ impl<'a> Run<'a> {
         let revision = revision(vault, &selected);
         let progress = Progress::reading("Comparing", vault.store(), 0);
         let source = (vault.chain(), &selected);
-        let plan = Plan::make(source, &connection.client, range, arguments.extent()).await?;
+        let scope = Scope { range, extent: arguments.extent(), through: arguments.through };
+        let etcd = (&connection.client, connection.is_backed_up());
+        let plan = outcome.take(Plan::make(source, etcd, scope).await?);
         let cover = Cover::find(vault.chain(), &plan).await?;
         drop(progress);
-        let run = Run { arguments, outcome, connection, selected, revision, plan, cover };
+        let sensitive = match arguments.patch {
+            true => super::browse::sensitive_prefixes(vault.chain(), outcome).await,
+            false => Vec::new(),
+        };
+        let earlier =
+            Some(selected.number).filter(|_| selected.is_from_earlier_history(vault.chain()));
+        let history =
+            super::given_flags([("--snapshot", earlier.map(|number| number.to_string()))]);
+        let run = Run { arguments, outcome, connection, history, revision, plan, cover, sensitive };
         run.check_choice()?;
         Ok(run)
     }
@@ -209,7 +229,16 @@ impl<'a> Run<'a> {
                 self.cover.revision
             )));
         }
-        let key = printable(&self.plan.range.key);
+        if arguments.which.for_range(&self.plan.scope.range).is_by_deletion_of_prefix()
+            && self.plan.count(Action::Delete) > 0
+        {
+            bail!(Failure::Refused.because(format!(
+                "nothing was changed: --prune would make a newer deletion, which the same command \
+                 would then undo. Give {} instead of --before-delete",
+                [&[format!("--revision {revision}")], &self.history[..]].concat().join(" ")
+            )));
+        }
+        let key = printable(&self.plan.scope.range.key);
         let none = match arguments.prefix {
             true => format!("no key began with {key} in revision {revision}"),
             false => format!("{key} did not exist in revision {revision}"),
@@ -218,6 +247,14 @@ impl<'a> Run<'a> {
             let text =
                 format!("this reverts only the key {key} itself; for those below it, add --prefix");
             self.outcome.add(Kind::AsRequested, text);
+        }
+        if let Some(through) = arguments.through.filter(|_| self.plan.is_empty()) {
+            let (keys, first) = (self.keys(), revision + 1);
+            let done = if arguments.deleted { "deleted" } else { "changed" };
+            let text = format!("the revisions {first} to {through} have not {done} {keys}");
+            // A key that they have made may be gone again.
+            ensure!(arguments.prune, Failure::NotFound.because(text));
+            return Ok(());
         }
         if self.plan.is_empty() {
             let hint = if arguments.prefix { "" } else { "; for a prefix, add --prefix" };
@@ -253,12 +290,12 @@ impl<'a> Run<'a> {
         // A refusal has no use for the commands.
         let is_clear = self.outcome.permit().is_ok();
         if is_clear {
-            self.print_commands(vault, &cover, report);
+            self.print_resume(&cover, report);
         }
         let question = format!("Change {}?", text::count(self.plan.writes(), "key"));
         let permit = consent::permit(self.outcome, Consent::unless(arguments.yes, &question))?;
         if !is_clear {
-            self.print_commands(vault, &cover, report);
+            self.print_resume(&cover, report);
         }
 
         let (sent, total) = (Arc::new(AtomicU64::new(0)), self.plan.write_bytes);
@@ -272,8 +309,9 @@ impl<'a> Run<'a> {
         drop(progress);
         let changed = text::count(report.written.keys, "key");
         outln!("Changed {changed} of {}.", self.plan.writes());
+        self.print_undo(&cover, report).await;
         let after = compared.map_err(|error| {
-            let advice = "The revert may be incomplete; the command above resumes it";
+            let advice = "The revert may be incomplete; the first command above resumes it";
             super::failure::reword(&error.into(), |text| format!("{text}. {advice}"))
         })?;
         self.judge(&after, report)

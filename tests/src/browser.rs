@@ -16,6 +16,9 @@ const FLAGS: &str = "--headless --disable-gpu --disable-quic --no-first-run --di
     --disable-background-networking --disable-component-update --disable-dev-shm-usage \
     --no-proxy-server --hide-scrollbars";
 
+/// A phone, a large screen and a laptop, which a test goes on with. Each has its colours.
+const SCREENS: [(u32, &str); 3] = [(400, "dark"), (2560, "light"), (1280, "light")];
+
 /// A browser with one tab. Killed when dropped.
 pub struct Browser {
     driver: Child,
@@ -96,6 +99,11 @@ impl Browser {
         self.call("url", json!({"url": url})).await;
     }
 
+    /// The address of the page.
+    pub async fn address(&self) -> String {
+        self.evaluate("location.href").await.as_str().expect("an address").to_owned()
+    }
+
     /// Clicks with the mouse.
     pub async fn click(&self, xpath: &str) {
         self.on_element(xpath, "click", json!({})).await;
@@ -158,21 +166,33 @@ impl Browser {
         .await;
     }
 
-    /// Presses the button beside the command with this text, and gives the clipboard.
+    /// Clicks the button beside the command with this text on each screen, and gives the clipboard.
+    /// A click on the command must select the same line.
     pub async fn copy(&self, text: &str) -> String {
         let permissions = ["clipboardReadWrite", "clipboardSanitizedWrite"];
         self.devtools("Browser.grantPermissions", json!({"permissions": permissions})).await;
-        self.evaluate("navigator.clipboard.writeText('')").await;
-        self.keys(&format!("//code[contains(., '{text}')]/../button[@data-copy]"), ENTER).await;
-        eventually(async || {
-            let copied = self.evaluate("navigator.clipboard.readText()").await;
-            copied
-                .as_str()
-                .filter(|line| !line.is_empty())
-                .map(str::to_owned)
-                .ok_or("nothing was copied")
-        })
-        .await
+        let (code, mut line) = (format!("//code[contains(., '{text}')]"), String::new());
+        for (width, scheme) in SCREENS {
+            self.resize(width, scheme).await;
+            self.evaluate("navigator.clipboard.writeText('')").await;
+            // The driver moves the mouse there, and fails if another element lies on top.
+            self.click(&format!("{code}/../button[@data-copy]")).await;
+            line = eventually(async || {
+                let copied = self.evaluate("navigator.clipboard.readText()").await;
+                let copied = copied.as_str().filter(|line| !line.is_empty());
+                copied.map(str::to_owned).ok_or("nothing was copied")
+            })
+            .await;
+            self.click(&code).await;
+            assert_eq!(self.evaluate("getSelection().toString()").await, *line, "at {width}");
+            self.evaluate("getSelection().removeAllRanges()").await;
+        }
+        line
+    }
+
+    /// Follows a link or presses a button with the mouse, and waits for the next page.
+    pub async fn click_through(&self, xpath: &str) {
+        self.navigate(xpath, self.click(xpath)).await;
     }
 
     async fn resize(&self, width: u32, scheme: &str) {
@@ -182,10 +202,10 @@ impl Browser {
         self.devtools("Emulation.setEmulatedMedia", media).await;
     }
 
-    /// Checks that the page fits 400 and 1,280 pixels, and that no script has failed and no policy
-    /// was violated. Saves pictures if `HOLDFAST_SCREENSHOTS` names a folder.
+    /// Checks that the page fits each screen, and that no script has failed and no policy was
+    /// violated. Saves pictures if `HOLDFAST_SCREENSHOTS` names a folder.
     pub async fn inspect(&self, name: &str) {
-        for (width, scheme) in [(400, "dark"), (1280, "light")] {
+        for (width, scheme) in SCREENS {
             self.resize(width, scheme).await;
             if let Ok(folder) = std::env::var("HOLDFAST_SCREENSHOTS") {
                 let whole = json!({"captureBeyondViewport": true});

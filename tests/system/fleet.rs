@@ -265,7 +265,7 @@ async fn a_replica_is_the_vault_once_an_agent_writes_its_log_there() {
     let console = Console::logged_in(console_command(&site, &site.on_vault(&["console"]))).await;
     console.shows("/", "only a replica").await;
     std::fs::remove_file(&marker).unwrap();
-    console.shows("/", "Not proven").await;
+    console.shows("/", "No drill yet").await;
 
     std::fs::write(&marker, "").unwrap();
     let _agent = active(&site).await;
@@ -332,7 +332,7 @@ async fn every_copy_counts_for_the_verdict() {
     // The replica serves the pages of a vault that is gone, but does not hide the loss.
     let cluster = console.first_cluster().await;
     std::fs::remove_dir_all(site.path("vault")).unwrap();
-    console.shows("/", "? Unknown").await;
+    console.shows("/", "✕ Vault unreadable").await;
     console.shows(&format!("{cluster}timeline"), &format!("--from {}", replica.url())).await;
 }
 
@@ -391,7 +391,7 @@ async fn a_refresh_follows_the_log_and_notices_holes_rollbacks_and_a_vanished_va
     drop(lost);
     console.shows("/", "✓ Protected").await;
     std::fs::remove_dir_all(&vault).unwrap();
-    console.shows("/", "? Unknown").await;
+    console.shows("/", "✕ Vault unreadable").await;
     assert_eq!(metric(&console, "readable").await, Some(0));
 }
 

@@ -2,6 +2,7 @@
 
 mod changes;
 mod clusters;
+mod events;
 mod model;
 mod rules;
 mod scale;
@@ -90,7 +91,7 @@ impl Scene {
         let mut child = tokio::process::Command::from(command).kill_on_drop(true).spawn().unwrap();
         let stdout = BufReader::new(child.stdout.take().unwrap());
         let mut asking = Asking { child, terminal: terminal.into(), stdout, out: String::new() };
-        while commands(&asking.out).len() < 2 {
+        while commands(&asking.out).is_empty() {
             if asking.stdout.read_line(&mut asking.out).await.unwrap() == 0 {
                 panic!("no question: {:?}", asking.ended().await);
             }

@@ -3,7 +3,8 @@
 use std::collections::HashSet;
 use std::ops::Range;
 
-use holdfast_kube::print::harmless_fields;
+use holdfast_kube::print::{Position, harmless_fields};
+use holdfast_kube::secrecy::is_secret;
 use serde_json::Value;
 
 use super::embedded::{secrets, url_passwords};
@@ -29,6 +30,8 @@ const LABELS: [&str; 4] = ["labels", "matchLabels", "selector", "nodeSelector"];
 pub(super) enum Rule {
     /// The places that are known to hold credentials.
     Known,
+    /// The fields of an object that are not known to be safe.
+    Unsafe,
     /// All of an object but its identity and the names of its entries.
     Content,
     /// Everything.
@@ -41,20 +44,11 @@ pub(super) fn mask(rule: Rule, [old, new]: [Option<&Value>; 2]) -> [Option<Value
         let node = Node { own: own?, other, is_later };
         Some(match rule {
             Rule::Known => node.without_known(""),
+            Rule::Unsafe => node.without_unsafe(Position::of(node.own)),
             Rule::Content => node.without_content(&[]),
             Rule::All => node.hidden(),
         })
     })
-}
-
-/// Whether it is a Secret or a record of Helm 2 or 3, and not only a reference to one.
-pub(super) fn is_secret(value: &Value) -> bool {
-    let labels = &value["metadata"]["labels"];
-    let has = |name: &&str| value.get(name).is_some();
-    value["kind"] == "SecretList"
-        || value["kind"] == "Secret" && ["data", "stringData", "metadata"].iter().any(has)
-        || has(&"stringData") && value["stringData"].get("additionalProperties").is_none()
-        || has(&"data") && (labels["owner"] == "helm" || labels["OWNER"] == "TILLER")
 }
 
 /// A value, and the one in the same place of the other version.
@@ -94,9 +88,20 @@ impl<'a> Node<'a> {
         }
     }
 
+    fn without_unsafe(self, position: Position) -> Value {
+        match self.own {
+            Value::Array(_) => self.map(|_, item| item.without_unsafe(position)),
+            Value::Object(fields) if position.shows_names(fields) => {
+                self.map(|name, field| field.without_unsafe(position.field(name)))
+            }
+            own if !own.is_object() && position.shows(own) => own.clone(),
+            _ => self.hidden(),
+        }
+    }
+
     fn without_content(self, path: &[&str]) -> Value {
         let harmless = match path {
-            ["metadata", "annotations"] | ["binaryData"] => Some(""),
+            ["metadata", "annotations"] => Some(""),
             _ => harmless_fields(path),
         };
         let Some(harmless) = harmless else { return self.hidden() };

@@ -1,8 +1,11 @@
 //! Reads one page of the changes of a key, as `log` and `kube log` do, and masks them.
 
+use holdfast_kube::deletions::is_going;
 use holdfast_restore::browse::{BrowseError, KeyChange, KeyHistory};
+use holdfast_restore::objects::edits::selectable;
 use holdfast_restore::objects::history::{Step, StepKind, Version, changes_only_status};
 use holdfast_restore::objects::object;
+use holdfast_vault::chain::Chain;
 
 use super::lines::shortened;
 use super::{Mask, Masked};
@@ -31,10 +34,19 @@ pub(crate) struct History {
     pub(crate) status_changes: usize,
     /// The first change of the next page.
     pub(crate) older: Option<String>,
-    /// The revision and the diff of the opened change.
-    pub(crate) opened: Option<(i64, Masked)>,
-    /// The revision and the value of the newest version on this page.
-    pub(crate) newest: Option<(i64, Masked)>,
+    /// The place among the changes and the diff of the opened one.
+    pub(crate) opened: Option<(usize, Masked)>,
+    /// The newest version on this page.
+    pub(crate) newest: Option<Newest>,
+}
+
+pub(crate) struct Newest {
+    /// The revision that wrote it.
+    pub(crate) revision: i64,
+    /// A revision that the vault has, and at which it was the key's value.
+    pub(crate) state: i64,
+    pub(crate) lineage: Vec<u8>,
+    pub(crate) value: Masked,
 }
 
 pub(crate) struct Change {
@@ -43,7 +55,12 @@ pub(crate) struct Change {
     pub(crate) revision: i64,
     pub(crate) time_ms: Option<i64>,
     pub(crate) lineage: Vec<u8>,
-    pub(crate) is_update: bool,
+    /// The nearest revision before it that the vault has, if any.
+    pub(crate) before: Option<i64>,
+    /// The same from it on.
+    pub(crate) after: i64,
+    pub(crate) kind: StepKind,
+    /// It has deleted the key, or written an object that is terminating.
     pub(crate) is_of_deletion: bool,
     /// Otherwise the vault lacks the changes just before it.
     pub(crate) follows: bool,
@@ -55,11 +72,14 @@ impl Mask<'_> {
     /// `changes` must carry whole values.
     pub(crate) async fn history(
         &self,
-        changes: &mut KeyHistory<'_>,
+        (chain, changes): (&Chain, &mut KeyHistory<'_>),
         page: &HistoryPage<'_>,
     ) -> Result<History, BrowseError> {
         let mut first = changes.next().await?;
-        while first.as_ref().is_some_and(|own| !page.first.is_empty() && id(own) != page.first) {
+        while first
+            .as_ref()
+            .is_some_and(|own| !page.first.is_empty() && change_id(own) != page.first)
+        {
             first = changes.next().await?;
         }
         let (mut history, mut bytes) = (History::default(), 0);
@@ -69,17 +89,22 @@ impl Mask<'_> {
             && let Some(version) = next.take()
         {
             next = changes.next().await?.map(|change| self.version(change));
-            let KeyChange { entry, deleted, .. } = &version.0;
+            let KeyChange { entry, deleted, lineage, .. } = &version.0;
             bytes += entry.value_bytes;
             if history.newest.is_none() && !deleted {
-                history.newest = Some((entry.mod_revision, self.whole(entry)));
+                history.newest = Some(Newest {
+                    revision: entry.mod_revision,
+                    state: selectable(chain, &version.0),
+                    lineage: lineage.clone(),
+                    value: self.whole(entry),
+                });
             }
             match !page.with_status && changes_only_status(&version, next.as_ref()) {
                 true => history.status_changes += 1,
-                false => self.add(&mut history, (&version, next.as_ref()), page.opened),
+                false => self.add((chain, &mut history), (&version, next.as_ref()), page.opened),
             }
         }
-        Ok(History { older: next.map(|(change, _)| id(&change)), ..history })
+        Ok(History { older: next.map(|(change, _)| change_id(&change)), ..history })
     }
 
     fn version(&self, change: KeyChange) -> Version {
@@ -90,7 +115,7 @@ impl Mask<'_> {
 
     fn add(
         &self,
-        history: &mut History,
+        (chain, history): (&Chain, &mut History),
         (own, earlier): (&Version, Option<&Version>),
         opened: &str,
     ) {
@@ -98,10 +123,10 @@ impl Mask<'_> {
         let before = earlier.map(|(earlier, _)| earlier).filter(|own| change.continues(own));
         let entries =
             [before, Some(change)].map(|own| Some(&own.filter(|own| !own.deleted)?.entry));
-        let (id, revision) = (id(change), change.entry.mod_revision);
+        let (id, revision) = (change_id(change), change.entry.mod_revision);
         if id == opened {
             history.opened = Some((
-                revision,
+                history.changes.len(),
                 match entries {
                     [None, None] => {
                         Masked::of_diff("").with_note("The vault lacks the deleted value.")
@@ -122,8 +147,13 @@ impl Mask<'_> {
             revision,
             time_ms: change.time_ms,
             lineage: change.lineage.clone(),
-            is_update: matches!(kind, StepKind::Update),
-            is_of_deletion: matches!(kind, StepKind::Terminate | StepKind::Delete),
+            before: match change.time_ms {
+                Some(_) => Some(revision - 1),
+                None => before.map(|earlier| selectable(chain, earlier)),
+            },
+            after: selectable(chain, change),
+            kind,
+            is_of_deletion: change.deleted || own.1.as_ref().is_some_and(is_going),
             follows,
             summary,
             managers: shortened(&writers.join(", "), MAX_MANAGER_CHARS),
@@ -131,7 +161,8 @@ impl Mask<'_> {
     }
 }
 
-fn id(change: &KeyChange) -> String {
+/// The name of a change in links.
+pub(crate) fn change_id(change: &KeyChange) -> String {
     let history = change.lineage.last_chunk().copied().map_or(0, u32::from_be_bytes);
     format!("{}-{history:08x}", change.entry.mod_revision)
 }

@@ -1,12 +1,13 @@
-//! The names of the fields whose values are hidden. Pure.
+//! The names of the fields and keys whose values `--show-values` does not show. Pure.
 
 const ENVIRONMENT: [&str; 5] = ["env", "envs", "envvar", "envvars", "environment"];
 /// How a word for a credential ends, in the singular.
-const CREDENTIALS: [&str; 10] = [
+const CREDENTIALS: [&str; 11] = [
     "password",
     "passwd",
     "passphrase",
     "pwd",
+    "pw",
     "pass",
     "secret",
     "token",
@@ -68,4 +69,13 @@ pub(super) fn names_credential(name: &str) -> bool {
     let is_harmless =
         HARMLESS.iter().any(|word| lower.contains(word)) && !has(&["password", "secret", "token"]);
     has(&CREDENTIALS) && !is_reference(name) && !is_harmless
+}
+
+/// Whether a key is named like a credential, or a folder of it. The folders in its first `allowed`
+/// bytes do not count, since they were named on purpose.
+pub(super) fn is_key_of_credential(key: &[u8], allowed: usize) -> bool {
+    let key = key.strip_suffix(b"/").unwrap_or(key);
+    let named = key[..allowed.min(key.len())].iter().rposition(|byte| *byte == b'/').unwrap_or(0);
+    let mut parts = key[named..].split(|byte| *byte == b'/');
+    parts.any(|part| names_credential(&String::from_utf8_lossy(part)))
 }

@@ -19,21 +19,36 @@ fn of_kind(kind: &str, mut fields: Value) -> Value {
     fields
 }
 
-/// Each version, their diffs and their summary. Only `/other/` is not allowed.
-fn shown(old: &KeyEntry, new: &KeyEntry) -> String {
-    let mask = Mask {
-        reader: &Reader::default(),
-        allowed: &["/app/", "/registry/"].map(Vec::from),
-        sensitive: &["/app/keys/", "/registry/configmaps/bank/"].map(Vec::from),
+fn mask<'a>(reader: &'a Reader, allowed: &'a [Vec<u8>]) -> Mask<'a> {
+    let prefixes = ["/app/keys/", "/registry/configmaps/bank/"].map(Vec::from).into();
+    Mask { reader, allowed, secrecy: Secrecy { layout: reader.layout.clone(), prefixes } }
+}
+
+/// Its lines, with the marked parts in brackets.
+fn lines(masked: &Masked) -> Vec<String> {
+    let part = |(is_marked, text): &(bool, String)| match is_marked {
+        true => format!("[{text}]"),
+        false => text.clone(),
     };
-    let both = [Some(old), Some(new)];
+    masked.lines().iter().map(|line| line.parts.iter().map(part).collect()).collect()
+}
+
+/// Each version, their diffs and their summary, with these prefixes of `--show-values`.
+fn shown_with(allowed: &[&str], old: &KeyEntry, new: &KeyEntry) -> String {
+    let (reader, allowed) =
+        (Reader::default(), Vec::from_iter(allowed.iter().copied().map(Vec::from)));
+    let (mask, both) = (mask(&reader, &allowed), [Some(old), Some(new)]);
     let diffs = [both, [Some(old), None], [Some(new); 2]].map(|entries| mask.diff(entries));
-    let mut text = mask.pair(both).summary().unwrap_or_default();
+    let mut all = vec![mask.pair(both).summary().unwrap_or_default()];
     for masked in diffs.iter().chain([&mask.whole(new)]) {
-        let lines = masked.lines().iter().map(|(_, line)| line.as_str());
-        text.extend(lines.chain(masked.notes().iter().copied()).flat_map(|line| ["\n", line]));
+        all.extend(lines(masked).into_iter().chain(masked.notes().iter().map(ToString::to_string)));
     }
-    text
+    all.join("\n")
+}
+
+/// Only `/other/` is not allowed.
+fn shown(old: &KeyEntry, new: &KeyEntry) -> String {
+    shown_with(&["/app/", "/registry/c", "/registry/e", "/registry/s"], old, new)
 }
 
 /// What is hidden wherever it stands.
@@ -85,6 +100,9 @@ fn planted(secret: &str, ways: &[u8]) -> Vec<KeyEntry> {
         entry("/app/encrypted", &format!("k8s:enc:aescbc:v1:{secret}:{secret}")),
         entry("/app/binary", &format!("\0{secret}")),
         entry("/app/keys/a", &secret),
+        entry("/app/db/password", &secret),
+        entry("/app/tokens/ci", &secret),
+        entry("/registry/configmaps/shop/db-password", &map(json!({}))),
         entry("/other/a", &secret),
         entry("/other/object", &map(json!({"uid": "1"}))),
     ];
@@ -110,6 +128,69 @@ proptest! {
             prop_assert_eq!(shown(&a[at], &b[at]), shown(&c[at], &d[at]));
         }
     }
+}
+
+/// Documents with any names, also those that are safe in a built-in kind. Each value is a number.
+fn documents() -> impl Strategy<Value = Value> {
+    let name = "name|image|kind|type|key|labels|metadata|replicas|resources|[a-z]{1,6}";
+    Just(json!(0)).prop_recursive(4, 24, 4, move |inner| {
+        prop_oneof![
+            proptest::collection::vec(inner.clone(), 1..3).prop_map(Value::from),
+            proptest::collection::vec((name, inner), 1..4).prop_map(Value::from_iter),
+        ]
+    })
+}
+
+fn filled(document: &Value, secret: &Value) -> Value {
+    match document {
+        Value::Array(items) => items.iter().map(|item| filled(item, secret)).collect(),
+        Value::Object(fields) => {
+            fields.iter().map(|(name, own)| (name, filled(own, secret))).collect()
+        }
+        _ => secret.clone(),
+    }
+}
+
+proptest! {
+    /// A prefix that was given for plain keys, or for all objects, reveals no object either.
+    #[test]
+    fn by_default_nothing_shown_depends_on_a_custom_resource(
+        document in documents(),
+        allowed in proptest::sample::subsequence(vec!["", "/", "/registry/", "/registry/pods/"], 0..3),
+        is_number: bool,
+    ) {
+        let version = |pin: u32| {
+            let secret = if is_number { json!(pin) } else { json!(format!("p{pin}")) };
+            let named = json!({format!("token-{pin}"): true});
+            let metadata = json!({"annotations": {"a": secret}, "labels": {"b": secret}});
+            let fields = json!({"metadata": metadata, "spec": filled(&document, &secret), "users": named});
+            entry(WIDGET, &of_kind("Widget", fields))
+        };
+        let [one, other] = [(1234, 5678), (4321, 8765)]
+            .map(|(old, new)| shown_with(&allowed, &version(old), &version(new)));
+        prop_assert!(one.contains("changed"));
+        prop_assert_eq!(one, other);
+    }
+}
+
+#[test]
+fn by_default_a_pod_shows_its_image_and_only_the_names_of_its_texts() {
+    let pod = |image: &str, word: &str| {
+        let container = json!({"name": "web", "image": image, "args": [word], "later": word,
+            "env": [{"name": "MODE", "value": word}], "ports": [{"containerPort": 8080}],
+            "resources": {"limits": {"cpu": "500m"}}});
+        let spec = json!({"containers": [container], "nodeSelector": {"disk": "ssd"}});
+        entry("/registry/pods/shop/web", &of_kind("Pod", json!({"spec": spec})))
+    };
+    let text = shown_with(&[], &pod("web:1", "hunter1"), &pod("web:2", "hunter2"));
+    for part in
+        ["image: web:2", "8080", "cpu: 500m", "disk: ssd", "MODE", "later: •••••••• changed"]
+    {
+        assert!(text.contains(part), "no {part} in {text}");
+    }
+    assert!(!text.contains("hunter"), "{text}");
+    let allowed = shown_with(&["/registry/pods/shop/"], &pod("a", "first"), &pod("a", "second"));
+    assert!(allowed.contains("- second") && !allowed.contains("value: second"), "{allowed}");
 }
 
 #[test]
@@ -239,17 +320,30 @@ proptest! {
 
 #[test]
 fn a_diff_hides_both_versions_if_one_is_encrypted() {
-    let mask = Mask { reader: &Reader::default(), allowed: &[], sensitive: &[] };
+    let (reader, allowed) = (Reader::default(), [WIDGET.into()]);
     let old = entry(WIDGET, &of_kind("Widget", json!({"spec": "hunter2"})));
-    let masked = mask.diff([Some(&old), Some(&entry(WIDGET, &"k8s:enc:aescbc:v1:key1:x"))]);
-    let lines = Vec::from_iter(masked.lines().iter().map(|(_, line)| line));
-    assert_eq!(lines, ["- ••••••••", "+ •••••••• changed"]);
+    let new = entry(WIDGET, &"k8s:enc:aescbc:v1:key1:x");
+    let masked = mask(&reader, &allowed).diff([Some(&old), Some(&new)]);
+    assert_eq!(lines(&masked), ["- ••••••••", "+ •••••••• changed"]);
 }
 
 #[test]
 fn a_large_value_is_cut() {
-    let mask = Mask { reader: &Reader::default(), allowed: &[Vec::new()], sensitive: &[] };
-    let masked = mask.whole(&entry("a", &("é".repeat(900) + &"\n.".repeat(3_000))));
-    let (lines, notes) = (masked.lines(), masked.notes());
-    assert_eq!((lines.len(), lines[0].1.chars().count(), notes.len()), (2_000, 501, 1));
+    let (reader, allowed) = (Reader::default(), [Vec::new()]);
+    let value = entry("a", &("é".repeat(200_000) + &"\n.".repeat(3_000)));
+    let masked = mask(&reader, &allowed).whole(&value);
+    let lines = lines(&masked);
+    assert_eq!((lines.len(), lines[0].chars().count(), masked.notes().len()), (2_000, 100_001, 1));
+}
+
+#[test]
+fn each_difference_in_a_long_line_is_marked() {
+    let (reader, allowed) = (Reader::default(), [Vec::new()]);
+    let filler = "10.20.30.0/24,".repeat(12_000);
+    let list = |[first, last]: [&str; 2]| format!("{filler}{first},{filler}{last},{filler}");
+    let (old, new) = (list(["alpha", "beta"]), format!("new line\n{}", list(["gamma", "delta"])));
+    let masked = mask(&reader, &allowed).diff([Some(&entry("a", &old)), Some(&entry("a", &new))]);
+    let text = lines(&masked).join("\n");
+    let marks = ["[alpha,]", "[beta,]", "+ new line\n", "[gamma,]", "[delta,]"];
+    assert!(marks.iter().all(|mark| text.contains(mark)) && text.len() < 2_000, "{text}");
 }

@@ -1,4 +1,4 @@
-//! The view `browse`: a list of names, the value of one, and its history.
+//! The view `browse`: a list of names, and one key or folder with its history.
 //!
 //! | parameters | choose |
 //! |---|---|
@@ -7,8 +7,11 @@
 //! | `q`, `page` | names that contain these words, and a page of the list |
 //! | `key` | the etcd key that is opened |
 //! | `change`, `older`, `status` | a change of it, a page of its history, status changes too |
+//! | `further` | no time limit for the history of a folder |
 
+mod commands;
 mod detail;
+mod folder;
 mod list;
 mod names;
 
@@ -21,6 +24,7 @@ use crate::page::{Link, Page};
 use crate::point::{Field, Point};
 use crate::query::Query;
 use detail::Detail;
+use folder::Folder;
 use list::List;
 pub(crate) use names::IndexCache;
 use names::Names;
@@ -43,6 +47,8 @@ struct Browse<'a> {
     /// `None`: a state cannot be selected or read, which a warning says.
     list: Option<List>,
     detail: Option<Detail>,
+    folder: Option<Folder>,
+    shows_values: bool,
 }
 
 pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
@@ -56,11 +62,13 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
         warnings: Vec::new(),
         list: None,
         detail: None,
+        folder: None,
+        shows_values: !request.console.settings.shown_prefixes.is_empty(),
     };
     // The form stays on the page, so that a mistyped moment can be corrected.
     let Err(error) = page.read(request).await else { return Page::of(&page) };
     page.warnings.push(text::causes(error.as_ref()));
-    Ok(Page::Content(axum::http::StatusCode::UNPROCESSABLE_ENTITY, page.render()?))
+    Page::rejected(&page)
 }
 
 /// The query that opens a key beside its neighbours.
@@ -114,6 +122,8 @@ impl Browse<'_> {
         });
         if let Some(key) = query.bytes("key") {
             self.detail = Some(Detail::read(request, key, from.as_ref(), &at).await?);
+        } else if is_raw && query.bytes("q").is_none() {
+            self.folder = Folder::read(request, from.as_ref(), &at).await?;
         }
         Ok(())
     }

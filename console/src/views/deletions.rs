@@ -56,6 +56,8 @@ struct Deletions<'a> {
     age: Option<String>,
     /// Set if the backup reaches further.
     newer: Option<Query>,
+    /// Why there is no list.
+    error: Option<String>,
 }
 
 pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
@@ -68,7 +70,13 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
     };
     let points = Points::find(chain).await?;
     let past = Past::new(chain, &points, None).only_gone();
-    let kept = kept(request, &past, since).await?;
+    let (kept, error) = match kept(request, &past, since).await {
+        Ok(kept) => (kept, None),
+        Err(error) => (
+            Arc::new(Kept { end: past.end(), ..Kept::default() }),
+            Some(text::causes(error.as_ref())),
+        ),
+    };
     let windows = WINDOWS.into_iter().filter(|_| has_times).map(|(text, word)| Link {
         text: text.to_owned(),
         href: query.clone().with("page", "").with("since", word).to_string(),
@@ -80,7 +88,7 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
     let entries = &kept.entries;
     let age_ms = request.now_ms - past.end().served.until_ms;
     let pager = Pager::new(query, entries.shown.len());
-    Page::of(&Deletions {
+    let page = Deletions {
         query,
         since,
         windows: windows.collect(),
@@ -90,7 +98,9 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
         end: format!("revision {}{}", end.revision - 1, time.unwrap_or_default()),
         age: (has_times && age_ms > STALE_MS).then(|| text::span(age_ms)),
         newer: kept.newer(&past, query),
-    })
+        error,
+    };
+    if page.error.is_some() { Page::rejected(&page) } else { Page::of(&page) }
 }
 
 /// The deletions since a time, as this view lists them, and [`Kept::newer`].

@@ -43,6 +43,8 @@ struct Drills {
     today: Date,
     hides_failures: bool,
     command: String,
+    /// What is wrong with the month or the period that was asked for.
+    error: Option<String>,
 }
 
 struct Row {
@@ -67,18 +69,30 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
         let audit = log.aged_audit(Period::new(first, last, request.now_ms)?, max_age);
         anyhow::Ok(if request.shows_names() { audit } else { audit.without_names() })
     };
+    let mut error = None;
     if query.bytes("first").or(query.bytes("last")).is_some() {
         let date =
             |name| query.text(name).parse().ok().context("give both days, such as 2026-12-31");
-        return Ok(download(&audit(date("first")?, date("last")?)?));
+        match date("first").and_then(|first| audit(first, date("last")?)) {
+            Ok(audit) => return Ok(download(&audit)),
+            Err(cause) => error = Some(format!("No report was made: {cause}")),
+        }
     }
-    let first = match query.text("month") {
+    let asked = Some(query.text("month")).filter(|month| !month.is_empty()).map(|month| {
+        let first: Date = format!("{month}-01").parse().ok().context("give one such as 2026-12")?;
+        audit(first, first.last_of_month()).map(|_| first)
+    });
+    let asked = asked.transpose().unwrap_or_else(|cause| {
+        error = Some(format!("That month cannot be shown: {cause}"));
+        None
+    });
+    let first = match asked {
+        Some(first) => first,
         // A month has nothing to show in the hours before its first drill.
-        "" if log.created() < today && audit(today, today)?.drills.is_empty() => {
+        None if log.created() < today && audit(today, today)?.drills.is_empty() => {
             today.yesterday()?
         }
-        "" => today,
-        month => format!("{month}-01").parse().ok().context("give a month such as 2026-12")?,
+        None => today,
     }
     .first_of_month();
     let last = first.last_of_month();
@@ -88,7 +102,7 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
     let mut words = Vec::from(["drills", "--since", &since, "--until", &until].map(str::to_owned));
     words.extend(max_age.into_iter().flat_map(|age| ["--max-age".to_owned(), duration::text(age)]));
     let has_failure = month.drills.iter().any(|drill| drill.result == DrillResult::Failed);
-    Page::of(&Drills {
+    let page = Drills {
         calendar: Calendar::new(first, &month.days, &(log.created()..=today)),
         plots: PLOT_WIDTHS.map(|width| recovery_plot(&plotted.drills, width)),
         rows: rows(&month),
@@ -97,7 +111,9 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
         month,
         plotted,
         today,
-    })
+        error,
+    };
+    if page.error.is_some() { Page::rejected(&page) } else { Page::of(&page) }
 }
 
 impl Cache {

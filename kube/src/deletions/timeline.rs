@@ -246,10 +246,11 @@ fn merge(lives: &mut Vec<Trace>, later: Trace) {
 
 /// Tells each deletion of a key what has followed it.
 fn link(lives: &mut [Trace], history: usize, newest: Option<&Version>) {
-    let is_whole = |version: &&Version| {
-        !version.is_going && !version.relations.as_ref().is_some_and(|own| own.is_unfinished)
-    };
-    let newest = newest.filter(is_whole);
+    let newest = newest.filter(|version| !version.is_going);
+    let is_unfinished =
+        newest.and_then(|it| it.relations.as_ref()).is_some_and(|it| it.is_unfinished);
+    lives.last_mut().into_iter().for_each(|last| last.is_unfinished = is_unfinished);
+    let newest = newest.filter(|_| !is_unfinished);
     let mut successor = newest.map(|version| Mark::new(history, version.created, None));
     for trace in lives.iter_mut().rev() {
         let both = trace.version.as_ref().zip(newest).filter(|_| trace.ended.history < history);

@@ -33,6 +33,8 @@ pub struct Version {
     pub is_going: bool,
     /// Whether the value cannot be decrypted or decoded.
     pub is_unreadable: bool,
+    /// Whether that is for want of the API server's key.
+    pub lacks_key: bool,
     /// Whether it is a plain key that ends with a lease.
     pub has_lease: bool,
     /// Set if it was read as an object.
@@ -100,6 +102,8 @@ pub struct Trace {
     pub successor: Option<Mark>,
     /// Whether the newest state has the key, and its deletion has not begun.
     pub exists: bool,
+    /// Whether an `undelete` has created it again, and has not finished.
+    pub is_unfinished: bool,
     /// Whether it is a claim that exists again, but not with its volume.
     pub lacks_volume: bool,
     /// Whether a restore of the cluster has brought the object back.

@@ -9,16 +9,16 @@ use super::{secret, yaml};
 use crate::Object;
 
 /// The hunks, with three lines of context; empty if nothing differs. `None` is an object that does
-/// not exist. `managedFields` and `resourceVersion` are left out, and so is all of a Secret that
-/// is not known to be harmless, unless `shows_secrets`.
-pub fn unified(before: Option<&Object>, after: Option<&Object>, shows_secrets: bool) -> String {
+/// not exist. `managedFields` and `resourceVersion` are left out, and with `hides` all that is
+/// not known to be harmless.
+pub fn unified(before: Option<&Object>, after: Option<&Object>, hides: bool) -> String {
     let text = |own: Option<&Object>, other: Option<&Object>, side: &str| {
         let Some(own) = own else { return String::new() };
         let mut json = own.json.clone();
         if let Some(Value::Object(metadata)) = json.get_mut("metadata") {
             metadata.retain(|name, _| name != "managedFields" && name != "resourceVersion");
         }
-        if !shows_secrets && own.kind() == "Secret" && own.group().is_empty() {
+        if hides {
             secret::mask(&mut json, other.map(|other| &other.json), side);
         }
         yaml::to_string(&json)
@@ -46,14 +46,15 @@ mod tests {
             unknown: Vec::new(),
         };
         let (old, new) = (secret("hunter2"), secret("swordfish"));
-        let masked = unified(Some(&old), Some(&new), false) + &unified(None, Some(&new), false);
+        let masked = unified(Some(&old), Some(&new), true) + &unified(None, Some(&new), true);
         for hidden in ["hunter2", "swordfish", "cm9vdA", &STANDARD.encode("hunter2")] {
             assert!(!masked.contains(hidden), "{masked}");
         }
         assert!(masked.contains("+  password: \"*** (after)\"\n   user: \"***\"\n"), "{masked}");
         assert!(
-            masked.contains("hook: a") && unified(Some(&old), Some(&new), true).contains("hunter2")
+            masked.contains("hook: a")
+                && unified(Some(&old), Some(&new), false).contains("hunter2")
         );
-        assert_eq!(unified(Some(&old), Some(&old), false), "");
+        assert_eq!(unified(Some(&old), Some(&old), true), "");
     }
 }

@@ -1,4 +1,4 @@
-//! What may be shown of a Secret. Tools copy its data into annotations, whole, in parts or
+//! What may be shown of a secret object. Tools copy its data into annotations, whole, in parts or
 //! compressed, so a value is hidden unless its field is known to be harmless. Names stay visible.
 
 use serde_json::Value;
@@ -36,7 +36,7 @@ pub fn harmless_fields(path: &[&str]) -> Option<&'static str> {
         ["metadata"] => Some(METADATA),
         ["metadata", "labels"] => Some(LABELS),
         ["metadata", "annotations"] => Some(ANNOTATIONS),
-        ["data" | "stringData"] => Some(""),
+        ["data" | "stringData" | "binaryData"] => Some(""),
         _ => None,
     }
 }

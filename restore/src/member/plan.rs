@@ -30,7 +30,7 @@ use crate::support::text;
 
 pub use crate::database::bump::{BumpChoice, BumpDecision, BumpError, InvalidBump, Served};
 pub use crate::node::quota::Quota;
-pub use crate::support::shell::shell_line;
+pub use crate::support::shell::{shell_line, shell_word};
 pub use joining::Joining;
 pub(crate) use joining::joining_flags;
 pub(crate) use print::KEPT;

@@ -238,7 +238,6 @@ fn names(deletion: &Deletion<'_>) -> Vec<String> {
 }
 
 /// The words that name objects of one namespace.
-#[doc(hidden)]
 pub fn naming(places: &[&Place]) -> Vec<String> {
     let names = places.iter().map(|place| format!("{}/{}", type_name(&place.folder), place.name));
     names
@@ -248,8 +247,13 @@ pub fn naming(places: &[&Place]) -> Vec<String> {
 
 /// The command line with these words.
 pub fn undelete_command(words: &[String]) -> String {
+    kube_command("undelete", words)
+}
+
+/// The line of a subcommand of `holdfast kube`.
+pub fn kube_command(name: &str, words: &[String]) -> String {
     let words = Vec::from_iter(words.iter().map(|word| shell_word(word.as_bytes())));
-    format!("holdfast kube undelete {}", words.join(" "))
+    format!("holdfast kube {name} {}", words.join(" "))
 }
 
 fn in_namespace(namespace: &str) -> Vec<String> {
@@ -273,6 +277,9 @@ pub fn summary(deletion: &Deletion<'_>) -> String {
         text += &format!(" and {}", text::count(rest, "object"));
     }
     text += &remarks(deletion);
+    if deletion.missing().any(|trace| trace.version.as_ref().is_some_and(|last| last.lacks_key)) {
+        text += " (needs --encryption-config)";
+    }
     if is_terminating(deletion) {
         text += " (still terminating)";
     }
@@ -300,9 +307,18 @@ fn since(deletion: &Deletion<'_>) -> String {
     let claims = count(|trace| trace.lacks_volume);
     let replaced = count(|trace| trace.fate() == Fate::Replaced && !trace.lacks_volume);
     let fates = Vec::from_iter(deletion.roots.iter().map(|root| root.fate()));
+    let unfinished = count(|trace| trace.is_unfinished);
+    let back = unfinished + deletion.traces().filter(|trace| trace.fate() == Fate::Back).count();
+    let all = back - unfinished + deletion.missing().count();
+    if unfinished > 0 {
+        return format!(" (undelete not finished: {back} of {all} back)");
+    }
     if !deletion.roots.iter().all(|root| root.successor().is_some()) {
-        let others = Some(replaced + claims).filter(|count| *count > 0);
-        return others.map(|count| format!(" ({count} replaced by others)")).unwrap_or_default();
+        return match replaced + claims {
+            0 if fates.contains(&Fate::Back) => format!(" ({back} of {all} exist again)"),
+            0 => String::new(),
+            others => format!(" ({others} replaced by others)"),
+        };
     }
     let lacking = [
         (missing > 0).then(|| format!("{missing} of its objects")),

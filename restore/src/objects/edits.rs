@@ -4,19 +4,18 @@
 //! object that the cluster has now. Otherwise the operator is told what is missing, and chooses.
 
 use holdfast_kube::layout::{ACCOUNTS, DEFINITIONS, NAMESPACES, Place, VOLUMES};
-use holdfast_kube::print::type_name;
 use holdfast_kube::resources::Resource;
-use holdfast_kube::revert::Controllers;
+use holdfast_kube::revert::{Controllers, MANAGER};
 use holdfast_kube::state::Reader;
 use holdfast_kube::{Object, ReadError, State, Unknown, undelete};
 use holdfast_vault::chain::Chain;
 
+use super::deleted::{kube_command, naming};
 use super::object;
 use super::state::{Draft, find};
-use crate::read::browse::{BrowseError, KeyChange, KeyHistory, Keys};
+use crate::read::browse::{BrowseError, KeyChange, KeyEntry, KeyHistory, Keys};
 use crate::read::point::{PointError, Points};
 use crate::read::select::Selected;
-use crate::support::shell::shell_word;
 
 /// Why the version before the last edit is not known.
 #[derive(Debug, thiserror::Error)]
@@ -48,18 +47,33 @@ pub enum EditError {
          with another content is that of --revision {0}"
     )]
     Gap(i64),
+    /// The last edit may be a revert. This revision has the version before it.
+    #[error(
+        "its last edit has taken back the one before, and may be that of this command. To undo it \
+         anyway, give --revision {0}"
+    )]
+    MayBeRevert(i64),
 }
 
 /// An edit.
 pub struct Edit {
     /// The object before it.
     pub before: Object,
+    /// The same as etcd had it.
+    pub stored: KeyEntry,
     /// Its revision.
     pub revision: i64,
     /// Its time, if the log has it.
     pub time_ms: Option<i64>,
     /// The field managers that made it.
     pub managers: Vec<String>,
+}
+
+impl Edit {
+    /// Whether `kube revert` has made it.
+    pub fn is_revert(&self) -> bool {
+        self.managers.iter().any(|manager| manager == MANAGER)
+    }
 }
 
 /// A state with one object, its definition, and the objects that tell one cluster from another.
@@ -119,8 +133,8 @@ pub fn is_current(stored: &Object, live: &Object) -> bool {
     undelete::is_current(stored, live)
 }
 
-/// A revision that can be chosen, and at which the object was as a change left it.
-fn selectable(chain: &Chain, change: &KeyChange) -> i64 {
+/// A revision that can be chosen, and at which the key was as a change left it.
+pub fn selectable(chain: &Chain, change: &KeyChange) -> i64 {
     let own = change.entry.mod_revision;
     let mut snapshots = chain.catalogue().entries();
     let holder =
@@ -155,33 +169,50 @@ pub async fn last_edit(
         }
     };
     let (mut after, mut has_gap) = (read(&later)?, false);
+    // An edit that names no writer, with the object after it. The edit before it is read too.
+    let mut anonymous = None::<(Edit, Object)>;
     while later.entry.version > 1 {
         let is_same_life = |earlier: &KeyChange| {
             earlier.lineage == later.lineage
                 && earlier.entry.create_revision == later.entry.create_revision
         };
-        let earlier = history.next().await?.filter(is_same_life).ok_or(EditError::Forgotten)?;
+        let Some(earlier) = history.next().await?.filter(is_same_life) else {
+            has_gap = true;
+            break;
+        };
         let before = read(&earlier)?;
         has_gap |= earlier.entry.version + 1 != later.entry.version
             && !is_same_generation(&before, &after);
         if controllers.is_edit(&before, &after) {
+            // A revert that only removes fields leaves no field manager behind.
+            if let Some((edit, result)) = anonymous {
+                return match controllers.is_edit(&before, &result) {
+                    true => Ok(edit),
+                    false => Err(EditError::MayBeRevert(edit.revision - 1)),
+                };
+            }
             if has_gap {
                 return Err(EditError::Gap(selectable(chain, &earlier)));
             }
             let (revision, managers) = (later.entry.mod_revision, after.writers(Some(&before)));
-            return Ok(Edit { before, revision, time_ms: later.time_ms, managers });
+            let (stored, time_ms) = (earlier.entry.clone(), later.time_ms);
+            let edit = Edit { before: before.clone(), stored, revision, time_ms, managers };
+            if !edit.managers.is_empty() {
+                return Ok(edit);
+            }
+            anonymous = Some((edit, after));
         }
         (later, after) = (earlier, before);
     }
-    Err(if has_gap { EditError::Forgotten } else { EditError::Unedited })
+    let none = if has_gap { EditError::Forgotten } else { EditError::Unedited };
+    anonymous.map(|(edit, _)| edit).ok_or(none)
 }
 
-/// The command that reverts an object. The `flags` name the state and the backup.
-pub fn command(place: &Place, flags: &[String]) -> String {
-    let mut words = vec![format!("{}/{}", type_name(&place.folder), place.name)];
-    if !place.namespace.is_empty() {
-        words.extend(["-n".to_owned(), place.namespace.clone()]);
-    }
-    let words = Vec::from_iter(words.iter().chain(flags).map(|word| shell_word(word.as_bytes())));
-    format!("holdfast kube revert {}", words.join(" "))
+/// The command that undoes the edits of an object after one revision and through another. The
+/// `flags` name their history, the backup and the cluster.
+pub fn command(place: &Place, (revision, through): (i64, Option<i64>), flags: &[String]) -> String {
+    let mut words = naming(&[place]);
+    words.extend(["--revision".to_owned(), revision.to_string()]);
+    words.extend(through.iter().flat_map(|end| ["--through".to_owned(), end.to_string()]));
+    kube_command("revert", &[&words, flags].concat())
 }

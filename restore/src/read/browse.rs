@@ -12,6 +12,7 @@ mod list;
 mod logged;
 mod patch;
 mod scan;
+mod sensitive;
 mod sorted;
 mod table;
 
@@ -24,6 +25,7 @@ pub use index::{KeyIndex, Stamp, merge};
 pub use list::{Listing, Values, list};
 pub use patch::{as_text, patch, value_patch};
 pub(crate) use scan::scan;
+pub use sensitive::{SensitivePrefixes, sensitive_prefixes};
 pub(crate) use table::TableWriter;
 pub use table::{KeyRange, KeyTable, join};
 

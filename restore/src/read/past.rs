@@ -22,6 +22,7 @@ use holdfast_vault::restorable::RecoveryPoint;
 
 use versions::Values;
 pub use versions::Wanted;
+pub(crate) use versions::first_word;
 
 use crate::read::browse::{BrowseError, KeyChange, KeyHistory, KeyIndex, Keys, changes_hidden};
 use crate::read::point::{PointError, Points};
@@ -182,21 +183,36 @@ impl<'a> Past<'a> {
         Mark::new(self.history_of(&entry.lineage_id), revision, Some(time_ms))
     }
 
-    /// The options that choose the state before a write. A later history may have its revision too.
-    pub fn options_before(&self, write: Mark) -> Vec<String> {
-        let last = self.points.restorable.spans.last().map(|span| span.base.number);
-        match self.snapshot_of(write) == last {
-            true => revision_before(write),
-            false => self.pinned_before(write),
-        }
+    /// The write with this revision that follows `first` most closely: in the same history if that
+    /// reaches so far, and otherwise after a restore.
+    pub(crate) fn mark_from(&self, first: Mark, revision: i64) -> Option<Mark> {
+        let (spans, newest) = (&self.points.restorable.spans, self.end().history);
+        let mut marks = (first.history..=newest).map(|history| Mark::new(history, revision, None));
+        marks.find(|mark| {
+            let mut own = spans.iter().filter(|span| span.base.lineage_id == self.lineage(*mark));
+            *mark >= first
+                && (mark.history == newest || own.any(|span| span.end().revision >= revision))
+        })
     }
 
-    /// The same options, which also name the history while it is the newest.
+    /// The options that choose the state before a write.
+    pub fn options_before(&self, write: Mark) -> Vec<String> {
+        [revision_before(write), self.earlier_history_options(write)].concat()
+    }
+
+    /// The options that name the history of a write, if a later one may have its revision too.
+    pub fn earlier_history_options(&self, write: Mark) -> Vec<String> {
+        let last = self.points.restorable.spans.last().map(|span| span.base.number);
+        if self.snapshot_of(write) == last { Vec::new() } else { self.history_options(write) }
+    }
+
+    /// Like [`Past::options_before`], but they also name the history while it is the newest.
     pub fn pinned_before(&self, write: Mark) -> Vec<String> {
         [revision_before(write), self.history_options(write)].concat()
     }
 
-    pub(crate) fn history_options(&self, write: Mark) -> Vec<String> {
+    /// The options that name the history of a write.
+    pub fn history_options(&self, write: Mark) -> Vec<String> {
         let number = self.snapshot_of(write).into_iter();
         number.flat_map(|number| ["--snapshot".to_owned(), number.to_string()]).collect()
     }

@@ -10,7 +10,7 @@ use holdfast_vault::chain::Chain;
 use holdfast_vault::restorable::RecoveryPoint;
 
 use super::RevertError;
-use super::plan::{Plan, is_same};
+use super::plan::{Action, Plan, decide, is_same};
 use crate::read::browse::{BrowseError, KeyEntry, KeyTable, join};
 use crate::read::point::Points;
 
@@ -51,11 +51,12 @@ impl Cover {
             selected = then.peek().clone();
         }
         let revision = selected.revision(entry(selected.number).revision);
-        let held = KeyTable::read(chain, &selected, &plan.range).await?;
+        let held = KeyTable::read(chain, &selected, &plan.scope.range).await?;
         let mut cover = Cover { revision, is_exact: true, ..Cover::default() };
-        for sides in join([&plan.wanted, &plan.live, &held]) {
-            let [wanted, live, held] = sides?;
-            let writes = plan.action(wanted.as_ref(), live.as_ref()).writes();
+        for sides in join([&plan.target.wanted, &plan.live, &plan.target.left, &held]) {
+            let [wanted, live, left, held] = sides?;
+            let action = decide(&plan.scope, [&wanted, &live, &left].map(Option::as_ref));
+            let writes = action.is_some_and(Action::writes);
             if live.is_none() {
                 let permanent = held.as_ref().filter(|held| held.lease == 0);
                 let key = || permanent.map(|held| held.key.clone());

@@ -1,16 +1,23 @@
 //! The list of deletions of plain keys, and the reverts that undo them.
+//!
+//! The command of an entry returns all keys with its prefix that were deleted in its revisions. So
+//! no other entry may have such a key.
 
 use std::sync::Arc;
 
-use holdfast_kube::deletions::{Deletion, Timeline, group};
+use holdfast_kube::deletions::{Deletion, Pause, Root, Timeline, Trace};
 use holdfast_kube::layout::Layout;
 
-use super::command_line;
+use super::{Extent, Scope};
 use crate::objects::deleted::remarks;
-use crate::read::past::{Past, Wanted, Window};
+use crate::read::browse::KeyRange;
+use crate::read::past::{Past, Wanted, Window, first_word};
 use crate::read::point::PointError;
 use crate::support::origin::Origin;
 use crate::support::text::{self, printable};
+
+/// A deletion joins only one of the newest entries. This bounds the time that a list takes.
+const MAX_OPEN_ENTRIES: usize = 64;
 
 /// Why no revert undoes a deletion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -37,12 +44,56 @@ pub async fn read(
     past.timeline(&Wanted::Matching(Arc::new(wanted)), window).await
 }
 
-/// The entries of the list, oldest first. Those of keys with a lease are routine.
+/// The entries of the list, oldest first. An entry has the deletions in one folder that follow each
+/// other closely. A key with a lease is routine and stands alone, since no command returns it.
 pub fn list(timeline: &Timeline) -> Vec<Deletion<'_>> {
-    let deletions = group(timeline.traces().filter(|trace| trace.is_gone));
-    let mut deletions = Vec::from_iter(deletions.into_iter().flat_map(split));
+    let traces = timeline.traces().filter(|trace| trace.is_gone);
+    let (leased, traces): (Vec<_>, Vec<_>) = traces.partition(|trace| trace.is_routine());
+    let mut entries = Vec::<(&[u8], Vec<&Trace>)>::new();
+    for write in traces.chunk_by(|a, b| a.began == b.began) {
+        for (folder, own) in folders(write) {
+            let is_related = |other: &[u8]| other.starts_with(folder) || folder.starts_with(other);
+            let mut newest = entries.iter_mut().rev().take(MAX_OPEN_ENTRIES);
+            match newest.find(|(other, _)| is_related(other)) {
+                Some((other, earlier)) if *other == folder && continues(earlier, &own) => {
+                    earlier.extend(own);
+                }
+                _ => entries.push((folder, own)),
+            }
+        }
+    }
+    let permanent = entries.into_iter().map(|(_, traces)| (traces, false));
+    let all = permanent.chain(leased.into_iter().map(|trace| (vec![trace], true)));
+    let mut deletions = Vec::from_iter(all.map(|(traces, is_routine)| Deletion {
+        roots: traces.into_iter().map(|trace| Root { trace, taken: Vec::new() }).collect(),
+        is_routine,
+    }));
     deletions.sort_by_key(Deletion::began);
     deletions
+}
+
+/// The keys of one write by their first words, each part with the folder that has all its keys. No
+/// such folder is inside another.
+fn folders<'t>(write: &[&'t Trace]) -> Vec<(&'t [u8], Vec<&'t Trace>)> {
+    let parts = write.chunk_by(|a, b| a.place.namespace == b.place.namespace).map(|part| {
+        let shared = shared_start(part.iter().map(|trace| &*trace.key));
+        let folder = shared.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1);
+        (&shared[..folder.max(first_word(shared).len())], part.to_vec())
+    });
+    let mut parts = Vec::from_iter(parts);
+    parts.sort_by_key(|(folder, _)| *folder);
+    parts.dedup_by(|(inner, own), (outer, others)| {
+        let is_inside = inner.starts_with(outer);
+        others.extend(own.iter().filter(|_| is_inside));
+        is_inside
+    });
+    parts
+}
+
+fn continues(earlier: &[&Trace], later: &[&Trace]) -> bool {
+    earlier.last().zip(later.first()).is_some_and(|(last, next)| {
+        last.unseen.or(next.unseen).is_none() && Pause::ENTRY.joins(last.began, next.began)
+    })
 }
 
 /// An entry in one line.
@@ -54,51 +105,35 @@ pub fn summary(deletion: &Deletion<'_>) -> String {
     }
 }
 
-/// The command that undoes an entry. The `flags` name the state before it, and the vault.
+/// The command that undoes an entry. The `flags` name its history and the vault.
 pub fn command(
     past: &Past<'_>,
     deletion: &Deletion<'_>,
     flags: &[String],
 ) -> Result<String, NoRevert> {
     let (name, is_prefix) = shared_name(deletion);
-    let mut words = Vec::from_iter(is_prefix.then(|| "--prefix".to_owned()));
-    words.push("--only-missing".to_owned());
-    words.extend_from_slice(flags);
+    let scope = Scope {
+        range: KeyRange { key: name.to_vec(), is_prefix },
+        extent: Extent::Deleted,
+        through: deletion.root_traces().map(|trace| past.end_of(trace)).max().map(|it| it.revision),
+    };
     match Origin::of(past.chain) {
         _ if deletion.is_routine => Err(NoRevert::Lease),
         Origin::File => Err(NoRevert::File),
-        Origin::Vault if name.contains(&0) => Err(NoRevert::ZeroByte),
-        Origin::Vault => Ok(command_line(name, &words)),
-    }
-}
-
-/// Splits an entry until one command returns each part: the state before the part must have the
-/// last value of each key. Keys of other folders are parted too, unless one write deleted them,
-/// since the command returns all that is missing below their common prefix.
-fn split(deletion: Deletion<'_>) -> Vec<Deletion<'_>> {
-    fn folder(key: &[u8]) -> &[u8] {
-        &key[..key.iter().rposition(|byte| *byte == b'/').unwrap_or(0)]
-    }
-    let mut parts = Vec::<Deletion<'_>>::new();
-    for root in deletion.roots {
-        let (own, written) = (root.trace, root.trace.version.as_ref().map(|last| last.revision));
-        let fits = |part: &&mut Deletion<'_>| {
-            let first = part.roots[0].trace;
-            first.began == own.began
-                || folder(&first.key) == folder(&own.key) && written < Some(first.began.revision)
-        };
-        match parts.last_mut().filter(fits) {
-            Some(part) => part.roots.push(root),
-            None => parts.push(Deletion { roots: vec![root], is_routine: deletion.is_routine }),
+        Origin::Vault => {
+            scope.command(deletion.began().revision - 1, flags).ok_or(NoRevert::ZeroByte)
         }
     }
-    parts
 }
 
 /// The one key, or else the longest prefix of all; and whether it is a prefix.
 pub fn shared_name<'t>(deletion: &Deletion<'t>) -> (&'t [u8], bool) {
-    let keys = Vec::from_iter(deletion.root_traces().map(|trace| &*trace.key));
-    let shared = |key: &&[u8]| key.iter().zip(keys[0]).take_while(|(a, b)| a == b).count();
-    let length = keys.iter().map(shared).min().unwrap_or(0);
-    (&keys[0][..length], keys.iter().any(|key| *key != keys[0]))
+    let mut keys = deletion.root_traces().map(|trace| &*trace.key);
+    let shared = shared_start(keys.clone());
+    (shared, keys.any(|key| key != shared))
+}
+
+fn shared_start<'t>(keys: impl Iterator<Item = &'t [u8]>) -> &'t [u8] {
+    let both = |a: &'t [u8], b: &[u8]| &a[..a.iter().zip(b).take_while(|(a, b)| a == b).count()];
+    keys.reduce(|a, b| both(a, b)).unwrap_or_default()
 }

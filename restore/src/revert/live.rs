@@ -1,11 +1,15 @@
-//! Reads a range of the running etcd at one revision, in pages, and asks which leases live.
+//! Reads a range of the running etcd at one revision, in pages, and replays its writes.
 
-use std::collections::HashSet;
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
-use futures::future::join_all;
+use futures::{StreamExt, stream};
 use holdfast_api::client::Client;
-use holdfast_api::etcdserverpb::{LeaseTimeToLiveRequest, RangeRequest};
+use holdfast_api::etcdserverpb::watch_request::RequestUnion;
+use holdfast_api::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchRequest};
+use holdfast_api::mvccpb::event::EventType;
 use holdfast_core::record::KeyValue;
+use tokio::time::timeout;
 use tonic::Code;
 
 use super::{RevertError, is_refusal};
@@ -17,8 +21,17 @@ const MAX_PAGE_KEYS: usize = 512;
 const PAGE_BYTES: usize = 4 << 20;
 /// How often the reading begins, if compactions overtake it.
 const MAX_READINGS: usize = 3;
-/// Leases that are asked for at once.
-const LEASES_IN_FLIGHT: usize = 32;
+/// How long a watch of past revisions may be silent.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A write of one key.
+pub(super) struct Write<'a> {
+    pub(super) key: &'a [u8],
+    pub(super) revision: i64,
+    pub(super) is_deletion: bool,
+    /// Whether the key had a lease before it, or else has one after it.
+    pub(super) has_lease: bool,
+}
 
 /// The keys of a range, and the revision at which they were read.
 pub(super) async fn read(
@@ -26,16 +39,33 @@ pub(super) async fn read(
     range: &KeyRange,
 ) -> Result<(KeyTable, i64), RevertError> {
     for _ in 1..MAX_READINGS {
-        match read_once(client, range).await {
+        match read_once(client, range, 0).await {
             Err(RevertError::Etcd(error)) if is_refusal(&error, "has been compacted") => {}
             read => return read,
         }
     }
-    read_once(client, range).await
+    read_once(client, range, 0).await
 }
 
-async fn read_once(client: &Client, range: &KeyRange) -> Result<(KeyTable, i64), RevertError> {
+/// The keys of a range at a revision; `None`: etcd has compacted it.
+pub(super) async fn read_at(
+    client: &Client,
+    range: &KeyRange,
+    revision: i64,
+) -> Result<Option<KeyTable>, RevertError> {
+    match read_once(client, range, revision).await {
+        Err(RevertError::Etcd(error)) if is_refusal(&error, "has been compacted") => Ok(None),
+        read => Ok(Some(read?.0)),
+    }
+}
+
+async fn read_once(
+    client: &Client,
+    range: &KeyRange,
+    revision: i64,
+) -> Result<(KeyTable, i64), RevertError> {
     let mut request = RangeRequest {
+        revision,
         key: if range.key.is_empty() { vec![0] } else { range.key.clone() },
         range_end: if range.is_prefix { end_of(&range.key) } else { Vec::new() },
         ..RangeRequest::default()
@@ -85,20 +115,46 @@ fn end_of(prefix: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Those of the leases that etcd still has.
-pub(super) async fn living_leases(
+/// Gives the writes of some past revisions. Returns false if etcd does not give them all.
+///
+/// It watches all keys: each revision then has an event, so the end can be seen.
+pub(super) async fn replay(
     client: &Client,
-    leases: HashSet<i64>,
-) -> Result<HashSet<i64>, RevertError> {
-    let ask = async |id: &i64| {
-        let request = LeaseTimeToLiveRequest { id: *id, keys: false };
-        client.check("LeaseTimeToLive", client.lease().lease_time_to_live(request).await)
+    revisions: RangeInclusive<i64>,
+    mut each: impl FnMut(Write<'_>),
+) -> bool {
+    let create = WatchCreateRequest {
+        key: vec![0],
+        range_end: vec![0],
+        start_revision: *revisions.start(),
+        prev_kv: true,
+        fragment: true,
+        ..WatchCreateRequest::default()
     };
-    let mut living = HashSet::new();
-    for ids in Vec::from_iter(leases).chunks(LEASES_IN_FLIGHT) {
-        for (id, answer) in ids.iter().zip(join_all(ids.iter().map(&ask)).await) {
-            living.extend((answer?.ttl >= 0).then_some(*id));
+    let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let watch = async {
+        let (mut watch, requests) = (client.watch(), stream::iter([request]));
+        let opened = watch.watch(requests.chain(stream::pending()));
+        let mut responses = timeout(WATCH_TIMEOUT, opened).await.ok()?.ok()?.into_inner();
+        loop {
+            let response = timeout(WATCH_TIMEOUT, responses.message()).await.ok()?.ok()?;
+            let (response, mut reached) = (response.filter(|own| !own.canceled)?, 0);
+            for event in &response.events {
+                let kv = event.kv.as_ref()?;
+                reached = kv.mod_revision;
+                if revisions.contains(&reached) {
+                    each(Write {
+                        key: &kv.key,
+                        revision: reached,
+                        is_deletion: event.r#type() == EventType::Delete,
+                        has_lease: event.prev_kv.as_ref().unwrap_or(kv).lease != 0,
+                    });
+                }
+            }
+            if reached >= *revisions.end() && !response.fragment {
+                return Some(());
+            }
         }
-    }
-    Ok(living)
+    };
+    revisions.is_empty() || watch.await.is_some()
 }

@@ -1,18 +1,21 @@
 //! Decides for each key what a revert does with it.
 //!
 //! A key with a lease belongs to the client that keeps the lease alive: it is a lock, a leader's
-//! name or a sign of life. So a key gets no other lease than it had, and none is taken from a
-//! client that holds it now.
+//! name or a sign of life. So a revert writes no key that had a lease or has one.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_api::client::Client;
+use holdfast_policies::outcome::Noted;
 use holdfast_vault::chain::Chain;
 use serde::Serialize;
 
-use super::{RevertError, live};
-use crate::read::browse::{BrowseError, KeyEntry, KeyRange, KeyTable, is_kubernetes, join};
+use super::event::{Event, Target};
+use super::{Extent, RevertError, Scope, live};
+use crate::read::browse::{BrowseError, KeyEntry, KeyTable, TableWriter, is_kubernetes, join};
+use crate::read::past::Past;
+use crate::read::point::Points;
 use crate::read::select::Selected;
 
 /// What happens to a key.
@@ -21,7 +24,7 @@ use crate::read::select::Selected;
 pub enum Action {
     /// It is missing, and is written.
     Create,
-    /// It has another value or lease, and is written.
+    /// It has another value, and is written.
     Update,
     /// It was made since, and is deleted.
     Delete,
@@ -29,9 +32,9 @@ pub enum Action {
     Keep,
     /// It has another value, and stays because only missing keys are wanted.
     Exists,
-    /// It is skipped, because its lease has ended.
-    LeaseEnded,
-    /// It is skipped, because a client holds it with another lease than it had.
+    /// It is skipped, because it was written after the event that is undone.
+    WrittenSince,
+    /// It is skipped, because it had a lease, or was made since with one.
     Leased,
     /// It was permanent and is skipped, because a client holds it with a lease.
     Blocked,
@@ -44,17 +47,6 @@ impl Action {
     pub fn writes(self) -> bool {
         matches!(self, Action::Create | Action::Update | Action::Delete)
     }
-}
-
-/// Which keys a revert changes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Extent {
-    /// Those that are missing.
-    Missing,
-    /// Also those that have another value.
-    Changed,
-    /// It also deletes those that were made since.
-    All,
 }
 
 /// A key in a plan. It exists on at least one side.
@@ -92,21 +84,16 @@ impl Step {
 /// The comparison of a range in the vault and in etcd. Its keys are in temporary files.
 pub struct Plan {
     /// The keys.
-    pub range: KeyRange,
+    pub scope: Scope,
     /// etcd's revision at which they were read.
     pub etcd_revision: i64,
     /// The bytes that are sent to etcd.
     pub write_bytes: u64,
-    /// The keys that get a lease which they do not have now.
-    pub newly_leased: u64,
     /// The permanent keys that were deleted, and stay with the value that they have got since.
     pub replaced: u64,
     counts: BTreeMap<Action, u64>,
-    extent: Extent,
-    pub(super) wanted: Arc<KeyTable>,
+    pub(super) target: Arc<Target>,
     pub(super) live: KeyTable,
-    /// Those leases of the wanted keys that still live.
-    leases: HashSet<i64>,
 }
 
 /// Whether a key has the same value and lease on both sides, or exists on neither.
@@ -114,41 +101,56 @@ pub(super) fn is_same(one: Option<&KeyEntry>, other: Option<&KeyEntry>) -> bool 
     one.map(|entry| (entry.lease, &entry.value)) == other.map(|entry| (entry.lease, &entry.value))
 }
 
-/// `lease_lives` is about the wanted key's lease.
-fn decide(
-    wanted: Option<&KeyEntry>,
-    live: Option<&KeyEntry>,
-    lease_lives: bool,
-    extent: Extent,
-) -> Action {
-    match (wanted.map(|entry| entry.lease), live.map(|entry| entry.lease)) {
-        _ if is_same(wanted, live) => Action::Unchanged,
-        (None, _) if extent != Extent::All => Action::Keep,
-        (_, Some(_)) if extent == Extent::Missing => Action::Exists,
-        (None, Some(0)) => Action::Delete,
-        (None, _) => Action::Leased,
-        (Some(0), Some(held)) if held != 0 => Action::Blocked,
-        (Some(had), Some(held)) if held != 0 && held != had => Action::Leased,
-        (Some(had), _) if had != 0 && !lease_lives => Action::LeaseEnded,
-        (Some(_), Some(_)) => Action::Update,
-        (Some(_), None) => Action::Create,
+/// `left` is the key's row in [`Target::left`]. `None`: the key is not in the plan.
+pub(super) fn decide(
+    scope: &Scope,
+    [wanted, live, left]: [Option<&KeyEntry>; 3],
+) -> Option<Action> {
+    if scope.through.is_some() && left.is_none() {
+        return None;
     }
+    let revision = live.map_or(0, |live| live.mod_revision);
+    Some(match [wanted, live].map(|side| side.map(|entry| entry.lease != 0)) {
+        [None, None] => return None,
+        _ if is_same(wanted, live) => Action::Unchanged,
+        [None, _] if scope.extent != Extent::All => Action::Keep,
+        [Some(true), _] | [None, Some(true)] => Action::Leased,
+        _ if left.is_some_and(|left| left.mod_revision != revision) => Action::WrittenSince,
+        [_, Some(_)] if scope.extent == Extent::Missing => Action::Exists,
+        [_, Some(true)] => Action::Blocked,
+        [None, _] => Action::Delete,
+        [_, Some(_)] => Action::Update,
+        [_, None] => Action::Create,
+    })
 }
 
 impl Plan {
-    /// Compares a range of a state of the vault with etcd.
+    /// Compares a state of the vault with etcd. `is_backed_up`: the vault is known to be that
+    /// cluster's.
     ///
     /// # Errors
     /// See [`RevertError`].
     #[holdfast_vault::boxed(?Send)]
     pub async fn make(
         (chain, selected): (&Chain, &Selected),
-        client: &Client,
-        range: KeyRange,
-        extent: Extent,
-    ) -> Result<Plan, RevertError> {
-        let wanted = KeyTable::read(chain, selected, &range).await?;
-        Plan::compare(Arc::new(wanted), client, range, extent).await
+        (client, is_backed_up): (&Client, bool),
+        scope: Scope,
+    ) -> Result<Noted<Plan>, RevertError> {
+        let mut noted = Noted::new(());
+        let target = if let Some(through) = scope.through {
+            let points = Points::find(chain).await?;
+            let past = Past::new(chain, &points, None);
+            let (first, etcd) = (past.mark_after(selected), is_backed_up.then_some(client));
+            let last = past.mark_from(first, through).ok_or(RevertError::EndsTooEarly(through))?;
+            noted
+                .take(Event { past: &past, scope: &scope, etcd, first, last }.read(selected).await?)
+        } else {
+            let wanted = KeyTable::read(chain, selected, &scope.range).await?;
+            Target { wanted, left: TableWriter::new()?.finish()?, doubts: Vec::new() }
+        };
+        let plan = Plan::compare(Arc::new(target), client, scope).await?;
+        let doubts = plan.target.doubts.iter().filter(|_| plan.count(Action::Create) > 0);
+        Ok(noted.with(doubts.cloned()).map(|()| plan))
     }
 
     /// The plan for the same wanted state and etcd's present one.
@@ -156,65 +158,33 @@ impl Plan {
     /// # Errors
     /// See [`RevertError`].
     pub async fn again(&self, client: &Client) -> Result<Plan, RevertError> {
-        Plan::compare(Arc::clone(&self.wanted), client, self.range.clone(), self.extent).await
+        Plan::compare(Arc::clone(&self.target), client, self.scope.clone()).await
     }
 
     #[holdfast_vault::boxed(?Send)]
     async fn compare(
-        wanted: Arc<KeyTable>,
+        target: Arc<Target>,
         client: &Client,
-        range: KeyRange,
-        extent: Extent,
+        scope: Scope,
     ) -> Result<Plan, RevertError> {
-        let (live, etcd_revision) = live::read(client, &range).await?;
-        let mut asked = HashSet::new();
-        for sides in join([&wanted, &live]) {
-            let sides = sides?;
-            let mut entries = sides.iter().flatten();
+        let (live, etcd_revision) = live::read(client, &scope.range).await?;
+        let (mut counts, mut write_bytes, mut replaced) = (BTreeMap::new(), 0, 0);
+        for step in steps(&scope, &target, &live) {
+            let step = step?;
+            let mut entries = step.wanted.iter().chain(&step.live);
             if let Some(entry) = entries.find(|entry| is_kubernetes(&entry.key, &entry.value)) {
                 return Err(RevertError::Kubernetes(entry.key.clone()));
             }
-            if let [Some(wanted), live] = &sides
-                && wanted.lease != 0
-                && !is_same(Some(wanted), live.as_ref())
-            {
-                asked.insert(wanted.lease);
-            }
-        }
-        let leases = live::living_leases(client, asked).await?;
-        let (mut counts, mut write_bytes, mut newly_leased) = (BTreeMap::new(), 0, 0);
-        let mut replaced = 0;
-        for step in steps([&wanted, &live], &leases, extent) {
-            let step = step?;
             *counts.entry(step.action).or_default() += 1;
             replaced += u64::from(step.keeps_replacement());
-            if step.action.writes() {
-                let lease = |side: &Option<KeyEntry>| side.as_ref().map_or(0, |entry| entry.lease);
-                write_bytes += step.bytes() as u64;
-                newly_leased += u64::from(lease(&step.wanted) != lease(&step.live));
-            }
+            write_bytes += if step.action.writes() { step.bytes() as u64 } else { 0 };
         }
-        Ok(Plan {
-            range,
-            etcd_revision,
-            write_bytes,
-            newly_leased,
-            replaced,
-            counts,
-            extent,
-            wanted,
-            live,
-            leases,
-        })
+        Ok(Plan { scope, etcd_revision, write_bytes, replaced, counts, target, live })
     }
 
     /// All keys, in etcd's order.
     pub fn steps(&self) -> impl Iterator<Item = Result<Step, BrowseError>> {
-        steps([&self.wanted, &self.live], &self.leases, self.extent)
-    }
-
-    pub(super) fn action(&self, wanted: Option<&KeyEntry>, live: Option<&KeyEntry>) -> Action {
-        decide(wanted, live, lives(wanted, &self.leases), self.extent)
+        steps(&self.scope, &self.target, &self.live)
     }
 
     /// The number of keys with this action.
@@ -227,14 +197,9 @@ impl Plan {
         self.counts.iter().filter(|(action, _)| action.writes()).map(|(_, count)| count).sum()
     }
 
-    /// The number of keys that are left to their leases.
-    pub fn skipped(&self) -> u64 {
-        self.count(Action::LeaseEnded) + self.count(Action::Leased)
-    }
-
     /// Whether the range had no key in the wanted state.
     pub fn wants_nothing(&self) -> bool {
-        self.wanted.is_empty()
+        self.target.wanted.is_empty()
     }
 
     /// Whether the range has no key on either side.
@@ -242,27 +207,29 @@ impl Plan {
         self.counts.is_empty()
     }
 
-    /// Whether etcd has the wanted state. Keys that are left as they are on purpose are no part
-    /// of it, unless there are no others.
+    /// The number of keys that are not as they were, and should be.
+    pub fn differing(&self) -> u64 {
+        self.writes() + self.count(Action::Blocked) + self.count(Action::WrittenSince)
+    }
+
+    /// Whether etcd has the wanted state. A key with a lease is no part of it, unless it was named
+    /// alone. Nor is one that `--only-missing` leaves, unless there are no others.
     pub fn is_reached(&self) -> bool {
-        self.writes() + self.count(Action::Blocked) + self.replaced == 0
-            && (self.skipped() + self.count(Action::Exists) == 0
-                || self.count(Action::Unchanged) > 0)
+        self.differing() + self.replaced == 0
+            && (self.scope.range.is_prefix || self.count(Action::Leased) == 0)
+            && (self.count(Action::Exists) == 0 || self.count(Action::Unchanged) > 0)
     }
 }
 
-fn lives(wanted: Option<&KeyEntry>, leases: &HashSet<i64>) -> bool {
-    wanted.is_some_and(|entry| leases.contains(&entry.lease))
-}
-
-fn steps(
-    tables: [&KeyTable; 2],
-    leases: &HashSet<i64>,
-    extent: Extent,
+fn steps<'a>(
+    scope: &'a Scope,
+    target: &'a Target,
+    live: &'a KeyTable,
 ) -> impl Iterator<Item = Result<Step, BrowseError>> {
-    join(tables).map(move |sides| {
-        let [wanted, live] = sides?;
-        let action = decide(wanted.as_ref(), live.as_ref(), lives(wanted.as_ref(), leases), extent);
-        Ok(Step { action, wanted, live })
-    })
+    let step = |sides: [Option<KeyEntry>; 3]| {
+        let action = decide(scope, sides.each_ref().map(Option::as_ref))?;
+        let [wanted, live, _] = sides;
+        Some(Step { action, wanted, live })
+    };
+    join([&target.wanted, live, &target.left]).filter_map(move |sides| sides.map(step).transpose())
 }

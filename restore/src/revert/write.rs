@@ -14,7 +14,7 @@ use holdfast_api::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, TxnReq
 use holdfast_api::txn;
 use holdfast_policies::outcome::Permit;
 
-use super::{Plan, RevertError, Step, is_refusal};
+use super::{Plan, RevertError, Step, is_refusal, live};
 
 /// etcd's default for `--max-txn-ops`.
 const MAX_OPERATIONS: usize = 128;
@@ -33,14 +33,39 @@ pub struct Written {
     pub conflicts: u64,
     /// The keys whose value alone is more than etcd takes in a transaction.
     pub too_large: u64,
+    /// The revisions of its transactions, in order.
+    revisions: Vec<i64>,
+}
+
+impl Written {
+    /// The revision before its writes and that of the last one, if no other client has written a
+    /// permanent key of the range in between. The first is the plan's own, if possible.
+    pub async fn event(&self, plan: &Plan, client: &Client) -> Option<(i64, i64)> {
+        let (first, last) = (*self.revisions.first()?, *self.revisions.last()?);
+        let is_unbroken = |after: i64| (last - after).try_into() == Ok(self.revisions.len());
+        let mut foreign = None;
+        let is_known = is_unbroken(plan.etcd_revision)
+            || live::replay(client, plan.etcd_revision + 1..=last, |write| {
+                let is_own = self.revisions.binary_search(&write.revision).is_ok();
+                if !is_own && !write.has_lease && plan.scope.range.contains(write.key) {
+                    foreign = Some(write.revision);
+                }
+            })
+            .await;
+        match foreign {
+            None if is_known => Some((plan.etcd_revision, last)),
+            Some(revision) if is_known && revision < first => Some((first - 1, last)),
+            _ => is_unbroken(first - 1).then_some((first - 1, last)),
+        }
+    }
 }
 
 /// etcd's answer to a batch.
 #[derive(Clone, Copy)]
 enum Answer {
-    Applied,
+    /// With its revision.
+    Applied(i64),
     Conflict,
-    LeaseEnded,
     TooManyOperations,
     TooLarge,
 }
@@ -88,7 +113,10 @@ impl Writer<'_> {
         while let Some(part) = parts.pop() {
             let bytes: usize = part.iter().map(Step::bytes).sum();
             match (self.send(part).await?, part.len()) {
-                (Answer::Applied, count) => self.written.keys += count as u64,
+                (Answer::Applied(revision), count) => {
+                    self.written.keys += count as u64;
+                    self.written.revisions.push(revision);
+                }
                 (Answer::Conflict, 1) => self.written.conflicts += 1,
                 (Answer::TooLarge, 1) => self.written.too_large += 1,
                 // The comparison after the run reports such a key.
@@ -113,7 +141,9 @@ impl Writer<'_> {
         let mut attempts = 1;
         loop {
             let error = match self.client.check("Txn", self.client.kv().txn(request(steps)).await) {
-                Ok(answer) if answer.succeeded => return Ok(Answer::Applied),
+                Ok(answer) if answer.succeeded => {
+                    return Ok(Answer::Applied(answer.header.map_or(0, |header| header.revision)));
+                }
                 Ok(_) => return Ok(Answer::Conflict),
                 Err(error) => error,
             };
@@ -122,8 +152,6 @@ impl Writer<'_> {
                 return Ok(Answer::TooManyOperations);
             } else if says("request is too large") || says("message larger than max") {
                 return Ok(Answer::TooLarge);
-            } else if says("requested lease not found") {
-                return Ok(Answer::LeaseEnded);
             } else if !error.is_temporary() || says("space exceeded") || attempts == MAX_ATTEMPTS {
                 return Err(error);
             }
@@ -147,8 +175,8 @@ fn request(steps: &[Step]) -> TxnRequest {
         let key = step.key().to_vec();
         txn::step(match &step.wanted {
             Some(wanted) => {
-                let (value, lease) = (wanted.value.clone(), wanted.lease);
-                Request::RequestPut(PutRequest { key, value, lease, ..PutRequest::default() })
+                let value = wanted.value.clone();
+                Request::RequestPut(PutRequest { key, value, ..PutRequest::default() })
             }
             None => Request::RequestDeleteRange(DeleteRangeRequest { key, ..Default::default() }),
         })

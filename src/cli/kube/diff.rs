@@ -1,7 +1,7 @@
 //! `holdfast kube diff`: how objects differ between two moments. Exit codes are those of diff(1).
 
 use super::super::point::PointArguments;
-use super::{Problems, ScopeArguments, SourceArguments, check_types};
+use super::{Problems, ScopeArguments, SourceArguments, check_types, is_secret};
 use crate::cli::contract::Output;
 use crate::cli::document::Document;
 use crate::cli::output::data as output;
@@ -40,7 +40,7 @@ pub(crate) struct DiffArguments {
     /// Only list the objects: + added, - removed, ~ changed, ! deleted and created again
     #[arg(long)]
     name_only: bool,
-    /// Show the values of Secrets
+    /// Show the values of Secrets, Helm releases, and encrypted or sensitive objects
     #[arg(long)]
     show_secrets: bool,
     /// Output format
@@ -69,6 +69,7 @@ pub(super) async fn run(arguments: &DiffArguments, outcome: &Outcome) -> anyhow:
         source.check_is_kubernetes(&points[1]).await?;
     }
     let places = changed(&selection, &states)?;
+    let secrecy = source.secrecy(!arguments.show_secrets, outcome).await;
     let (mut out, mut problems, mut is_same) = (output(), Problems::new(outcome, true), true);
     let (mut objects, mut bytes, [a, b]) = (Vec::new(), 0, states.each_ref().map(|it| it.revision));
     for place in places {
@@ -77,7 +78,8 @@ pub(super) async fn run(arguments: &DiffArguments, outcome: &Outcome) -> anyhow:
             [Some(None), _] | [_, Some(None)] => continue,
             sides => sides.map(Option::flatten),
         };
-        let text = diff::unified(before.as_ref(), after.as_ref(), arguments.show_secrets);
+        let [old, new] = states.each_ref().map(|it| is_secret(secrecy.as_ref(), it, &place));
+        let text = diff::unified(before.as_ref(), after.as_ref(), old? || new?);
         if text.is_empty() || !before.iter().chain(&after).any(|it| selection.matches(it)) {
             continue;
         }

@@ -9,9 +9,10 @@ use anyhow::{Context, bail};
 use clap::Args;
 use holdfast_kube::Object;
 use holdfast_kube::print::{diff, plain, title};
+use holdfast_kube::secrecy::Secrecy;
 use holdfast_kube::selection::Selection;
 use holdfast_policies::outcome::{Failure, Outcome};
-use holdfast_restore::browse::{KeyHistory, Keys};
+use holdfast_restore::browse::{KeyChange, KeyHistory, Keys};
 use holdfast_restore::objects::history::{Step, Version, changes_only_status};
 use holdfast_restore::objects::object;
 use holdfast_restore::point::{Points, lost_head};
@@ -32,7 +33,7 @@ pub(crate) struct LogArguments {
     /// Show what each change did, as a diff
     #[arg(short, long)]
     patch: bool,
-    /// Show the values of a Secret in diffs
+    /// Show the values of Secrets, Helm releases, and encrypted or sensitive objects
     #[arg(long, requires = "patch")]
     show_secrets: bool,
     /// Leave out changes of the status
@@ -73,6 +74,7 @@ pub(super) async fn run(arguments: &LogArguments, outcome: &Outcome) -> anyhow::
     if let Some(last) = restorable.spans.last() {
         source.warn_if_old(last.end().time_ms, outcome);
     }
+    let secrecy = source.secrecy(arguments.patch && !arguments.show_secrets, outcome).await;
     let (since_ms, mut hidden) = (arguments.since.unwrap_or(0), Vec::new());
     for key in source.reader.layout.keys(&place) {
         let mut history = KeyHistory::new(chain, &restorable, Keys::Exact(key)).with_values();
@@ -103,7 +105,7 @@ pub(super) async fn run(arguments: &LogArguments, outcome: &Outcome) -> anyhow::
                 is_earlier: *lineage != present,
                 is_last_of_history: *lineage != later,
             };
-            print(&mut out, arguments, at, (&version, current.as_ref()))?;
+            print(&mut out, (arguments, secrecy.as_ref()), at, (&version, current.as_ref()))?;
             out.flush()?;
             (count, later) = (count + 1, version.0.lineage.clone());
             last = Some(version.0);
@@ -121,7 +123,7 @@ pub(super) async fn run(arguments: &LogArguments, outcome: &Outcome) -> anyhow::
 
 fn print(
     out: &mut impl Write,
-    arguments: &LogArguments,
+    (arguments, secrecy): (&LogArguments, Option<&Secrecy>),
     Position { count, is_earlier, is_last_of_history }: Position,
     (version @ (change, after), earlier): (&Version, Option<&Version>),
 ) -> std::io::Result<()> {
@@ -135,7 +137,11 @@ fn print(
     };
     let diff = (arguments.patch && is_comparable).then(|| {
         let [before, after] = [before, after.as_ref()].map(|object| object.map(shown));
-        diff::unified(before.as_ref(), after.as_ref(), arguments.show_secrets)
+        let is_secret = |(KeyChange { entry, .. }, object): &Version| {
+            secrecy?.of(&entry.key, &entry.value, object.as_ref().map(|object| &object.json))
+        };
+        let hides = is_secret(version).or(earlier.and_then(is_secret)).is_some();
+        diff::unified(before.as_ref(), after.as_ref(), hides)
     });
     let kind = kind.word();
     let revision = change.entry.mod_revision;

@@ -4,7 +4,7 @@ use super::super::contract::Output;
 use super::super::point::PointArguments;
 use super::cluster::ClusterArguments;
 use super::undelete::commands_for_needs;
-use super::{Source, SourceArguments};
+use super::{Source, SourceArguments, is_secret};
 use crate::cli::consent::{self, Consent};
 use crate::cli::document::Document;
 use anyhow::{Context, bail, ensure};
@@ -13,17 +13,19 @@ use holdfast_kube::client::Client;
 use holdfast_kube::layout::Place;
 use holdfast_kube::print::{plain, title};
 use holdfast_kube::resources::Resource;
-use holdfast_kube::revert::{Live, MANAGER, Revert, Verdict};
+use holdfast_kube::revert::{Live, Revert, Verdict};
+use holdfast_kube::secrecy::Secrecy;
 use holdfast_kube::selection::Selection;
 use holdfast_kube::undelete::{self, Action, LostVolumes, Options, Plan};
 use holdfast_kube::{Object, State};
 use holdfast_policies::outcome::{Caveat, Failure, Kind, Outcome};
 use holdfast_restore::objects::edits::{self, Edit};
-use holdfast_restore::point;
+use holdfast_restore::point::{self, Points};
 use holdfast_restore::revert::newest_point;
 use holdfast_restore::select::{Selected, Selector};
 use holdfast_restore::text;
 use serde_json::{Value, json};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -42,7 +44,10 @@ pub(crate) struct RevertArguments {
     /// Its namespace
     #[arg(short, long, value_name = "NAME", default_value = "default")]
     namespace: String,
-    /// Show the values of a Secret in the diff
+    /// Undo only the edits up to this revision, and refuse if the object was edited after it
+    #[arg(long, value_name = "REVISION", requires = "revision")]
+    through: Option<i64>,
+    /// Show the values of Secrets, Helm releases, and encrypted or sensitive objects
     #[arg(long)]
     show_secrets: bool,
     /// How long to wait for the revision log to get the last edit, and how long to watch whether a
@@ -88,8 +93,10 @@ struct Proposal<'a> {
     revision: i64,
     /// The edit that is undone, unless a moment was chosen.
     edit: Option<Edit>,
-    /// The command that takes the revert back, if the backup has the present version.
-    undo: Option<String>,
+    /// A revision with the present version, if the backup has that.
+    saved: Option<i64>,
+    /// Whether the diff hides the values.
+    is_secret: bool,
 }
 
 impl Subject<'_> {
@@ -168,12 +175,58 @@ impl Subject<'_> {
                  Run `holdfast backup` and try again, or return to the backup's newest state ({}) \
                  with: {}",
                 text::time(newest.time_ms),
-                arguments.command(&self.place, newest.revision)
+                arguments.command(&self.place, (newest.revision, None))
             ))
         );
         let (Source { vault, reader }, _progress) = (&self.source, self.source.progress());
         let edit = edits::last_edit((vault.chain(), reader), newest, &self.place, live.controllers);
         edit.await.with_context(|| format!("cannot revert {name}"))
+    }
+
+    /// Refuses if the object was edited after the revision `through`, unless it is as `old` again.
+    async fn check_unedited(
+        &self,
+        (chosen, old): (&Selected, &Object),
+        through: i64,
+        live: &Live<'_>,
+    ) -> anyhow::Result<()> {
+        let (chain, name) = (self.source.vault.chain(), title(&self.place));
+        let written = live.object.text("/metadata/resourceVersion").parse().unwrap_or(i64::MAX);
+        if written <= through && !chosen.is_from_earlier_history(chain)
+            || !live.controllers.is_edit(old, &live.object)
+        {
+            return Ok(());
+        }
+        let points = Points::find(chain).await?;
+        let state = match points.in_history_of(Selector::Number(chosen.number), through).await {
+            Err(_) if chosen.is_from_earlier_history(chain) => {
+                points.at_revision(through, None).await
+            }
+            state => state,
+        };
+        let state =
+            state.with_context(|| format!("cannot tell whether {name} was edited since"))?;
+        let is_same = |then: Object| {
+            then.uid() == live.object.uid() && !live.controllers.is_edit(&then, &live.object)
+        };
+        ensure!(
+            self.at(state.peek()).await?.1.is_some_and(is_same),
+            Failure::Refused.because(format!(
+                "nothing was changed: {name} was edited after revision {through}. To undo those \
+                 edits too, leave --through out"
+            ))
+        );
+        Ok(())
+    }
+
+    /// Whether one of the versions that a revert compares is secret.
+    async fn is_secret(&self, states: [&State; 2], edit: Option<&Edit>, outcome: &Outcome) -> bool {
+        let secrecy = self.source.secrecy(true, outcome).await;
+        let is_hidden = |state| is_secret(secrecy.as_ref(), state, &self.place).unwrap_or(true);
+        let was_hidden = |(secrecy, edit): (&Secrecy, &Edit)| {
+            secrecy.of(&edit.stored.key, &edit.stored.value, Some(&edit.before.json)).is_some()
+        };
+        states.into_iter().any(is_hidden) || secrecy.as_ref().zip(edit).is_some_and(was_hidden)
     }
 
     /// The newest state, and its version of the object. Waits for a log that is written.
@@ -198,10 +251,17 @@ impl Subject<'_> {
 }
 
 impl RevertArguments {
-    /// This command, for the version at a revision.
-    fn command(&self, place: &Place, revision: i64) -> String {
-        let state = vec!["--revision".to_owned(), revision.to_string()];
-        edits::command(place, &[state, self.cluster.flags(), self.source.flags()].concat())
+    fn options(&self) -> Options {
+        Options {
+            keep_going: self.keep_going,
+            lost_volumes: self.lost_volumes.as_ref().map(|_| LostVolumes::Empty),
+            ..Options::default()
+        }
+    }
+
+    /// This command, for the edits after one revision and through another.
+    fn command(&self, place: &Place, revisions: (i64, Option<i64>)) -> String {
+        edits::command(place, revisions, &[self.cluster.flags(), self.source.flags()].concat())
     }
 }
 
@@ -213,11 +273,8 @@ pub(super) async fn run(
     let client = arguments.cluster.client()?;
     let source = arguments.source.open(&arguments.which, outcome).await?;
     consent::show(outcome);
-    let targets = source.targets(&selection).await?;
-    let target = targets.first().filter(|_| targets.len() == 1);
-    let named = target.and_then(|target| Some((&*target.resource, target.place()?)));
-    let (resource, place) = named.context("name one object, as TYPE/NAME")?;
-    let (name, mut subject) = (title(&place), Subject { source, resource, place });
+    let (resource, place) = one_object(&source, &selection).await?;
+    let (name, mut subject) = (title(&place), Subject { source, resource: &resource, place });
 
     let chosen = subject.choose(arguments, &client, outcome).await?;
     let (state, stored) = match &chosen {
@@ -233,16 +290,22 @@ pub(super) async fn run(
     ensure!(stored.is_some() || chosen.is_none(), Failure::NotFound.because(absent));
     let (failed, version) =
         (|| format!("cannot revert {name}"), stored.as_ref().map(Object::api_version));
-    let live = Live::read(&client, resource, &subject.place, version).await.with_context(failed)?;
+    let live =
+        Live::read(&client, &resource, &subject.place, version).await.with_context(failed)?;
     let (newest, last) = subject.catch_up(&live.object, arguments.wait).await?;
     let is_current = last.as_ref().is_some_and(|last| edits::is_current(last, &live.object));
     let is_saved =
         is_current || last.is_some_and(|last| !live.controllers.is_edit(&last, &live.object));
-    let undo = is_saved.then(|| arguments.command(&subject.place, newest.revision));
-    let (old, revision, edit) = if let Some(stored) = stored.filter(|_| chosen.is_some()) {
+    let (old, revision, edit) = if let Some((selected, stored)) = chosen.as_ref().zip(stored) {
+        if let Some(through) = arguments.through {
+            subject.check_unedited((selected, &stored), through, &live).await?;
+        }
         (stored, state.revision, None)
     } else {
         let edit = subject.last_edit(arguments, &newest, &live, is_current).await?;
+        if edit.is_revert() {
+            return Ok(already_reverted(arguments, &subject.place, &edit, &client));
+        }
         (edit.before.clone(), edit.revision - 1, Some(edit))
     };
     ensure!(
@@ -254,21 +317,44 @@ pub(super) async fn run(
     outln!("From revision {revision} ({reason}).\nInto {destination}.");
     let needs = subject.needs_of(&old, (chosen, revision)).await?;
     let revert = live.plan(old).await.with_context(failed)?;
-    let options = Options {
-        keep_going: arguments.keep_going,
-        lost_volumes: arguments.lost_volumes.as_ref().map(|_| LostVolumes::Empty),
-        ..Options::default()
-    };
-    let judged = revert.judge(needs.as_ref().unwrap_or(&state), &subject.place, options);
+    let judged =
+        revert.judge(needs.as_ref().unwrap_or(&state), &subject.place, arguments.options());
     let earlier = outcome.caveats().len();
     let plan = outcome.take(judged.await.with_context(failed)?);
-    let proposal = Proposal { revert, plan, revision, edit, undo };
+    let is_secret = !arguments.show_secrets
+        && subject.is_secret([&state, &newest], edit.as_ref(), outcome).await;
+    let saved = is_saved.then_some(newest.revision);
+    let proposal = Proposal { revert, plan, revision, edit, saved, is_secret };
     proposal.weigh(outcome);
     let caveats = outcome.caveats();
     let warnings = Vec::from_iter(caveats.iter().skip(earlier).map(Caveat::text));
     let mut fields = json!({"server": client.config().server(), "warnings": warnings});
-    let done = carry_out(arguments, (&name, proposal), &mut fields, outcome).await;
+    let done = carry_out(arguments, (&subject.place, proposal), &mut fields, outcome).await;
     Ok(Document::object(fields).failed_with(done.err()))
+}
+
+async fn one_object(
+    source: &Source,
+    selection: &Selection,
+) -> anyhow::Result<(Arc<Resource>, Place)> {
+    let targets = source.targets(selection).await?;
+    let target = targets.first().filter(|_| targets.len() == 1);
+    let named = target.and_then(|target| Some((target.resource.clone(), target.place()?)));
+    named.context("name one object, as TYPE/NAME")
+}
+
+/// The answer to a repeated command. It must not take the first one back.
+fn already_reverted(
+    arguments: &RevertArguments,
+    place: &Place,
+    edit: &Edit,
+    client: &Client,
+) -> Document {
+    let undo = arguments.command(place, (edit.revision - 1, Some(edit.revision)));
+    outln!("The last edit of {} was a revert, so nothing was changed.", title(place));
+    outln!("To take that revert back: {undo}");
+    Document::object(json!({"server": client.config().server(), "warnings": [], "diff": "",
+        "revision": edit.revision, "undo": undo, "status": "unchanged"}))
 }
 
 fn describe(Edit { time_ms, managers, .. }: &Edit) -> String {
@@ -297,19 +383,14 @@ impl Proposal<'_> {
         if self.revert.allocates_address() {
             outcome.add(Kind::LeftToOwner, "it gets a new cluster IP, which is not the one shown");
         }
-        match self.edit.as_ref().filter(|_| writes) {
-            Some(edit) if edit.managers.iter().any(|manager| manager == MANAGER) => {
-                outcome
-                    .add(Kind::AsRequested, "the last edit was a revert, and this takes it back");
-            }
-            Some(_) if self.revert.is_of_metadata() => outcome.add(
+        if self.edit.is_some() && writes && self.revert.is_of_metadata() {
+            outcome.add(
                 Kind::AsRequested,
                 "the last edit changed only labels or annotations; `holdfast kube log --no-status` \
                  lists earlier ones",
-            ),
-            _ => {}
+            );
         }
-        if self.undo.is_none() && writes {
+        if self.saved.is_none() && writes {
             outcome.add(
                 Kind::ContentUnsaved,
                 "the backup lacks the present version, which this would replace. Run `holdfast \
@@ -350,17 +431,18 @@ async fn check_needs(
 /// Shows the plan, asks, writes and watches. Adds what it has done to the JSON `fields`.
 async fn carry_out(
     arguments: &RevertArguments,
-    (name, proposal): (&str, Proposal<'_>),
+    (place, proposal): (&Place, Proposal<'_>),
     fields: &mut Value,
     outcome: &Outcome,
 ) -> anyhow::Result<()> {
-    let Proposal { revert, plan, revision, undo, .. } = proposal;
-    let diff = if revert.writes() { revert.diff(arguments.show_secrets) } else { String::new() };
+    let Proposal { revert, plan, revision, saved, is_secret, .. } = proposal;
+    let name = &title(place);
+    let diff = if revert.writes() { revert.diff(is_secret) } else { String::new() };
     if !diff.is_empty() {
         outln!("--- {name} now\n+++ {name} @{revision}\n{}", diff.trim_end());
     }
     (fields["revision"], fields["diff"], fields["undo"]) =
-        (json!(revision), json!(diff), json!(undo));
+        (json!(revision), json!(diff), Value::Null);
     check_needs(arguments, name, &plan, outcome).await?;
     if !revert.writes() {
         fields["status"] = "unchanged".into();
@@ -379,9 +461,13 @@ async fn carry_out(
     if let Err(reason) = plan.check_needs_again().await {
         bail!(Failure::Refused.because(format!("cannot revert {name}: {}", plain(&reason))));
     }
-    undo.iter().for_each(|undo| outln!("To take it back: {undo}"));
     let is_whole = revert.overridden().is_empty();
     let applied = revert.write(&permit).await.with_context(|| format!("cannot revert {name}"))?;
+    if let Some(saved) = saved {
+        let undo = arguments.command(place, (saved, applied.revision()));
+        outln!("To take it back: {undo}");
+        fields["undo"] = undo.into();
+    }
     errln!("Written. Watching whether it stays.");
     let verdict = applied.watch(arguments.wait).await;
     match verdict.with_context(|| format!("{name} was written, but cannot be read again"))? {

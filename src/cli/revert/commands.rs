@@ -3,57 +3,59 @@
 
 use super::Run;
 use super::report::Report;
-use holdfast_restore::revert::{Action, Cover, Extent, command_line};
-use holdfast_restore::text;
-use holdfast_vault::Vault;
+use holdfast_restore::revert::{Action, Cover, Extent, Scope};
 
 impl Run<'_> {
-    /// Prints both commands with what they need, and adds them to the report.
-    pub(super) fn print_commands(&self, vault: &Vault, cover: &Cover, report: &mut Report) {
-        let is_earlier = self.selected.is_from_earlier_history(vault.chain());
-        let history = is_earlier.then_some(self.selected.number);
-        let resume = self.command(self.revision, history, self.arguments.extent());
-        outln!("\nTo resume after an interruption:\n  {resume}");
-        report.resume = Some(resume);
+    /// Prints the command that writes the rest of this plan, and adds it to the report.
+    pub(super) fn print_resume(&self, cover: &Cover, report: &mut Report) {
+        // The revisions of another cluster mean nothing in the vault.
+        let planned = self.connection.is_backed_up().then_some(self.plan.etcd_revision);
+        let scope = &self.plan.scope;
+        let scope = Scope { through: scope.through.or(planned), ..scope.clone() };
+        report.resume = scope.command(self.revision, &[&self.history, &self.flags()[..]].concat());
+        report
+            .resume
+            .iter()
+            .for_each(|line| outln!("\nTo resume after an interruption:\n  {line}"));
         if self.arguments.etcd.has_typed_password() {
             outln!("Give etcd's password again, with --password-file or ETCDCTL_PASSWORD.");
         }
-        if cover.lacking > 0 || !self.connection.is_backed_up() && !cover.is_exact {
-            return outln!("No command undoes this, because the vault lacks this state of etcd.");
-        }
-        let revision = if cover.is_exact { cover.revision } else { self.plan.etcd_revision };
-        let extent =
-            if self.plan.count(Action::Create) > 0 { Extent::All } else { Extent::Changed };
-        let undo = self.command(revision, None, extent);
-        outln!("To undo, once the log or `holdfast backup` has stored the result:");
-        outln!("  {undo}");
-        report.undo = Some(undo);
-        if !cover.is_exact {
-            outln!(
-                "The vault lacks revision {revision}, so the undo needs `holdfast backup` before \
-                 etcd's next compaction."
-            );
-            if self.plan.writes() > self.plan.count(Action::Create) {
-                outln!("Revision {} has the replaced values.", cover.revision);
-            }
-        }
-        if self.plan.newly_leased > 0 {
-            let keys = text::count(self.plan.newly_leased, "key");
-            outln!("The undo skips {keys} that this revert gives a lease.");
+        if cover.lacking == 0 && self.plan.writes() > self.plan.count(Action::Create) {
+            outln!("Revision {} has the values that this replaces.", cover.revision);
         }
     }
 
-    fn command(&self, revision: i64, history: Option<u64>, extent: Extent) -> String {
-        let (arguments, key) = (self.arguments, &self.plan.range.key);
-        let mut flags = Vec::from_iter(arguments.prefix.then(|| "--prefix".to_owned()));
-        flags.extend(super::super::given_flags([
-            ("--revision", Some(revision.to_string())),
-            ("--snapshot", history.map(|number| number.to_string())),
-        ]));
-        flags.extend((extent == Extent::All).then(|| "--prune".to_owned()));
-        flags.extend((extent == Extent::Missing).then(|| "--only-missing".to_owned()));
-        flags.extend(arguments.other_cluster.then(|| "--other-cluster".to_owned()));
-        flags.extend(arguments.vault.flags().into_iter().chain(arguments.etcd.flags()));
-        command_line(key, &flags)
+    /// Prints the command that takes back what was written, and adds it to the report.
+    pub(super) async fn print_undo(&self, cover: &Cover, report: &mut Report) {
+        if report.written.keys == 0 {
+            return;
+        }
+        if cover.lacking > 0 || !self.connection.is_backed_up() {
+            return outln!("No command undoes this, because the vault lacks this state of etcd.");
+        }
+        let event = report.written.event(&self.plan, &self.connection.client).await;
+        let Some((before, through)) = event else {
+            return outln!("No command undoes only this, because others have written in between.");
+        };
+        let is_stored = cover.is_exact && before == self.plan.etcd_revision;
+        let revision = if is_stored { cover.revision } else { before };
+        let scope = Scope {
+            range: self.plan.scope.range.clone(),
+            extent: if self.plan.count(Action::Create) > 0 { Extent::All } else { Extent::Changed },
+            through: Some(through),
+        };
+        report.undo = scope.command(revision, &self.flags());
+        outln!("To undo, once the log or `holdfast backup` has stored the result:");
+        report.undo.iter().for_each(|line| outln!("  {line}"));
+        if !is_stored {
+            outln!("The vault must get revision {revision} before etcd's next compaction.");
+        }
+    }
+
+    /// The flags that name the vault and etcd.
+    fn flags(&self) -> Vec<String> {
+        let arguments = self.arguments;
+        let other = arguments.other_cluster.then(|| "--other-cluster".to_owned());
+        other.into_iter().chain(arguments.vault.flags()).chain(arguments.etcd.flags()).collect()
     }
 }

@@ -8,7 +8,7 @@ use crate::cli::output::Stream;
 use anyhow::bail;
 use holdfast_policies::outcome::{Failure, Kind};
 use holdfast_restore::browse::patch;
-use holdfast_restore::revert::{Action, Plan, Step, Written};
+use holdfast_restore::revert::{Action, Plan, Scope, Step, Written};
 use holdfast_restore::text;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -24,8 +24,8 @@ const ACTIONS: [(Action, char, &str, &str); 9] = [
     (Action::Delete, '-', "to delete", ""),
     (Action::Keep, ' ', "made since and kept (--prune deletes them)", "  (made since: kept)"),
     (Action::Exists, '!', "left with another value", "  (skipped: it exists with another value)"),
-    (Action::LeaseEnded, '!', "skipped for an ended lease", "  (skipped: its lease has ended)"),
-    (Action::Leased, '!', "skipped for a new lease", "  (skipped: a client holds it with a lease)"),
+    (Action::WrittenSince, '!', "written since", "  (skipped: it was written since)"),
+    (Action::Leased, '!', "skipped for a lease", "  (skipped: it had a lease, or has one)"),
     (Action::Blocked, '!', "blocked by a lease", "  (blocked: a client holds it with a lease)"),
     (Action::Unchanged, ' ', "unchanged", ""),
 ];
@@ -43,12 +43,13 @@ pub(super) struct Report {
 
 impl Run<'_> {
     pub(super) fn print_plan(&self) -> anyhow::Result<()> {
-        let Plan { range, etcd_revision, .. } = &self.plan;
+        let Scope { range, through, .. } = &self.plan.scope;
         outln!(
-            "Plan for {}{} in {}, from revision {etcd_revision} back to {}:",
+            "Plan for {}{} in {}, from revision {} back to {}:",
             if range.is_prefix { "the prefix " } else { "" },
             if range.key.is_empty() { "\"\"".into() } else { printable(&range.key) },
             self.connection.endpoints,
+            through.unwrap_or(self.plan.etcd_revision),
             self.revision
         );
         let limit = if self.arguments.dry_run { u64::MAX } else { MAX_LISTED };
@@ -77,7 +78,9 @@ impl Run<'_> {
                 continue;
             }
             writeln!(out, "  {sign} {}{remark}", printable(step.key()))?;
-            for line in patch_of(&step, self.arguments.patch).unwrap_or_default().lines() {
+            for line in
+                patch_of(&step, self.arguments.patch, &self.sensitive).unwrap_or_default().lines()
+            {
                 writeln!(out, "      {line}")?;
             }
         }
@@ -87,16 +90,47 @@ impl Run<'_> {
         Ok(out.flush()?)
     }
 
+    /// The key or the prefix, in a sentence.
+    pub(super) fn keys(&self) -> String {
+        let range = &self.plan.scope.range;
+        match (range.is_prefix, printable(&range.key)) {
+            (true, prefix) if prefix.is_empty() => "the keys".to_owned(),
+            (true, prefix) => format!("the keys that begin with {prefix}"),
+            (false, key) => key.into_owned(),
+        }
+    }
+
+    /// What is true after a revert that has succeeded, or else the opposite.
+    fn claim(&self, holds: bool) -> String {
+        let (Scope { range, through, .. }, revision) = (&self.plan.scope, self.revision);
+        let (keys, not) = (self.keys(), if holds { "" } else { " not" });
+        let all = if holds || !range.is_prefix { "" } else { " all" };
+        let (verb, first) = (if range.is_prefix { "are" } else { "is" }, revision + 1);
+        let writes = if self.arguments.deleted { "deletions" } else { "writes" };
+        match *through {
+            None => format!("{keys} {verb}{not}{all} as in revision {revision}"),
+            Some(last) if last == first => {
+                format!("the {writes} of {keys} in revision {last} are{not}{all} undone")
+            }
+            Some(last) => {
+                format!(
+                    "the {writes} of {keys} in revisions {first} to {last} are{not}{all} undone"
+                )
+            }
+        }
+    }
+
     /// Says whether etcd has the wanted state, by a plan that was made after all writes.
     pub(super) fn judge(&self, after: &Plan, report: &mut Report) -> anyhow::Result<()> {
-        let (blocked, skipped) = (after.count(Action::Blocked), after.skipped());
-        let (differing, revision) = (after.writes() + blocked, self.revision);
-        (report.differing, report.is_reached) = (Some(differing), after.is_reached());
-        let existing = after.count(Action::Exists);
+        (report.differing, report.is_reached) = (Some(after.differing()), after.is_reached());
+        let (leased, existing) = (after.count(Action::Leased), after.count(Action::Exists));
         if after.is_reached() {
-            let mut text = format!("etcd has the state of revision {revision}");
+            let mut text = self.claim(true);
+            if after.scope.range.is_prefix || after.scope.through.is_some() {
+                text.replace_range(..1, "T");
+            }
             let exceptions = [
-                (skipped, "with a lease"),
+                (leased, "with a lease"),
                 (existing, "with another value"),
                 (after.count(Action::Keep), "made since"),
             ];
@@ -105,33 +139,18 @@ impl Run<'_> {
                 text = format!("{text}{joint} {} {what}", text::count(*count, "key"));
             }
             outln!("{text}.");
-            if skipped > 0 {
-                let keys = text::count(skipped, "key");
-                self.outcome.add(
-                    Kind::LeftToOwner,
-                    format!("{keys} with a lease must be written by clients"),
-                );
+            if leased > 0 {
+                let keys = text::count(leased, "key");
+                let text = format!("{keys} with a lease must be written by clients");
+                self.outcome.add(Kind::LeftToOwner, text);
             }
             return Ok(());
         }
-        if differing == 0 {
-            let (count, keys) = (
-                text::count(after.replaced, "deleted key"),
-                "--only-missing changes no key that exists",
-            );
-            bail!(Failure::Shortfall.because(match () {
-                () if after.replaced > 0 =>
-                    format!("etcd has another value for {count} than revision {revision}: {keys}"),
-                () if existing > 0 => format!("no key is as in revision {revision}: {keys}"),
-                () => format!(
-                    "no key is as in revision {revision}: a key with a lease belongs to its \
-                     client, which must write it again"
-                ),
-            }));
-        }
-        if self.plan.writes() > 0 {
+        if self.plan.writes() > 0 && after.differing() > 0 {
             outln!("Not reverted:");
-            self.list(after, MAX_LISTED, |action| action.writes() || action == Action::Blocked)?;
+            self.list(after, MAX_LISTED, |action| {
+                action.writes() || matches!(action, Action::Blocked | Action::WrittenSince)
+            })?;
         }
         let too_large = report.written.too_large;
         let causes = [
@@ -140,14 +159,18 @@ impl Run<'_> {
                 "changed by another client since the plan (stop that client, and revert again)",
             ),
             (too_large, "too large for etcd (raise its --max-request-bytes)"),
-            (blocked, "held with a lease (revert again when that has ended)"),
+            (after.count(Action::Blocked), "held with a lease (revert again when that has ended)"),
+            (
+                after.count(Action::WrittenSince),
+                "written since (to replace such a key, revert it alone and without --through)",
+            ),
+            (existing, "with another value (--only-missing changes no key that exists)"),
+            (leased, "with a lease (its client must write it again)"),
         ];
         let causes = causes.iter().filter(|(count, _)| *count > 0);
         let causes = causes.map(|(count, cause)| format!("{} {cause}", text::count(*count, "key")));
-        bail!(Failure::Shortfall.because(format!(
-            "etcd does not have the state of revision {revision}: {}",
-            Vec::from_iter(causes).join("; ")
-        )))
+        let causes = Vec::from_iter(causes).join("; ");
+        bail!(Failure::Shortfall.because(format!("{}: {causes}", self.claim(false))))
     }
 
     /// One document. Its keys are streamed, because there may be millions.
@@ -168,7 +191,7 @@ impl Run<'_> {
             "conflicts": report.written.conflicts,
             "differing": report.differing,
         });
-        let (plan, has_patches) = (self.plan, self.arguments.patch);
+        let (plan, has_patches, sensitive) = (self.plan, self.arguments.patch, self.sensitive);
         Document::streamed(
             head,
             "keys",
@@ -179,7 +202,7 @@ impl Run<'_> {
                         let mut fields = key_json(step.key());
                         fields.insert("action".to_owned(), json!(step.action));
                         fields.extend(
-                            patch_of(&step, has_patches)
+                            patch_of(&step, has_patches, &sensitive)
                                 .map(|text| ("patch".to_owned(), json!(text))),
                         );
                         print(Value::Object(fields))?;
@@ -191,6 +214,7 @@ impl Run<'_> {
     }
 }
 
-fn patch_of(step: &Step, is_wanted: bool) -> Option<String> {
-    (is_wanted && step.action.writes()).then(|| patch(step.live.as_ref(), step.wanted.as_ref()))
+fn patch_of(step: &Step, is_wanted: bool, sensitive: &[Vec<u8>]) -> Option<String> {
+    (is_wanted && step.action.writes())
+        .then(|| patch([step.live.as_ref(), step.wanted.as_ref()], sensitive))
 }

@@ -13,7 +13,7 @@ pub fn run(data: &[u8]) {
     let Ok(object) = Object::read(b"key", data, 1, &keyring) else { return };
     let built_in = Resources::built_in().of_kind(object.api_version(), object.kind());
     let resource = built_in.map_or_else(|| Resource::of_definition(&object), |it| (**it).clone());
-    let _ = diff::unified(Some(&object), Some(&portable(&object).into()), false);
+    let _ = diff::unified(Some(&object), Some(&portable(&object).into()), true);
     for format in [Format::Wide, Format::Yaml] {
         let mut out = std::io::sink();
         let mut printer = Printer::new(&mut out, Options { format, ..Options::default() });

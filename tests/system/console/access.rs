@@ -61,6 +61,12 @@ async fn nothing_is_served_without_a_login_or_to_another_site() {
         status(console.client.post(&console.url).header("cookie", &console.cookie)).await,
         405
     );
+    let log_out = || console.client.post(format!("{}/logout", console.url));
+    let foreign =
+        log_out().header("cookie", &console.cookie).header("origin", "http://127.0.0.1:1");
+    assert_eq!((status(foreign).await, status(console.request("/")).await), (403, 200));
+    assert_eq!(status(log_out().header("cookie", &console.cookie)).await, 303);
+    assert_eq!(status(console.request("/")).await, 401, "the old cookie opens nothing");
 }
 
 #[tokio::test]

@@ -1,15 +1,17 @@
-//! Every view in Chromium, by keyboard, on the vault of a real kube-apiserver.
+//! Every view in Chromium, by keyboard and mouse.
 
 use super::pasted;
-use crate::daemon::logged::{active, prepare, put};
+use crate::daemon::logged::{active, delete, prepare, put, write};
 use crate::daemon::recorded::{Recorded, on_vault};
 use crate::fleet::console_command;
 use holdfast_tests::browser::Browser;
 use holdfast_tests::console::Console;
 use holdfast_tests::contents;
+use holdfast_tests::delay::DelayProxy;
 use holdfast_tests::etcd::{BUNDLED, Etcd, free_ports, run};
 use holdfast_tests::kubernetes::ApiServer;
 use holdfast_tests::pki::Pki;
+use holdfast_tests::s3::{Kind, S3};
 use holdfast_tests::site::{Provider, Site};
 
 #[tokio::test]
@@ -70,12 +72,75 @@ async fn a_deleted_deployment_is_found_and_brought_back() {
 
     kubectl("scale deploy/checkout -n shop --replicas 7");
     agent.stored(contents::revision(&etcd.client()).await.unwrap()).await;
-    for link in ["shop/checkout", "replicas", "Undo"] {
+    for link in ["shop/checkout", "replicas"] {
         browser.follow(link).await;
     }
     let undo = browser.copy("kube revert").await;
     run(pasted(&site, &format!("{undo} --yes --wait 1s")).env("KUBECONFIG", api.kubeconfig()));
     assert_eq!(kubectl("get deploy/checkout -n shop -o jsonpath={.spec.replicas}"), "1");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium and versitygw"]
+async fn an_overwritten_prefix_and_a_deleted_key_are_repaired_from_a_distant_bucket() {
+    let (etcd, s3) = (Etcd::start(BUNDLED).await, S3::start(Kind::Versitygw, &["backups"]).await);
+    let (site, client) = (Site::on_s3(&s3, "backups/gateway"), etcd.client());
+    prepare(&site, &etcd).await;
+    let mut agent = active(&site).await;
+    let route = |last: &str| format!("allow {}{last}", "10.20.30.0/24,".repeat(60));
+    for last in ["10.30.0.0/24", "0.0.0.0/0"] {
+        let routes = [1, 2, 3].map(|number| put(&format!("/routes/{number}"), &route(last), 0));
+        write(&client, routes).await;
+    }
+    write(&client, [put("/config/db/password", "hunter2", 0), put("/config/size", "7", 0)]).await;
+    agent.stored(write(&client, [delete("/config/size")]).await).await;
+
+    let address = format!("127.0.0.1:{}", free_ports().client);
+    let proxy = DelayProxy::start(&address, s3.endpoint().replace("http://", "")).await;
+    proxy.set_delay_ms(50);
+    let mut command = site.command(&site.on_vault(&["console", "--show-values", "/"]));
+    command.env("AWS_ENDPOINT_URL", format!("http://{address}"));
+    let (console, browser) = (Console::start(command).await, Browser::start().await);
+    let confirm = |line: &str| {
+        run(pasted(&site, &format!("{line} --yes")).env("ETCDCTL_ENDPOINTS", etcd.endpoint()))
+    };
+    let value = async |key: &str| {
+        contents::read(&client).await.unwrap().records[key.as_bytes()].value.clone()
+    };
+    browser.open(&console.link).await;
+    browser.shows(&["No drill yet"]).await;
+    browser.follow("gateway (").await;
+    let cluster = browser.address().await.replace("timeline", "");
+
+    // With `further`, no time limit decides what the history has.
+    browser.open(&format!("{cluster}browse?prefix=/routes/&further=1")).await;
+    browser.shows(&["3 keys changed", "3 keys added"]).await;
+    browser.inspect("folder").await;
+    let undo = browser.copy("holdfast revert /routes/ --prefix").await;
+    browser.click_through("//*[@id='value']//a[.='/routes/2']").await;
+    browser.shows(&["10.30.0.0/24", "0.0.0.0/0", "⋯"]).await;
+    browser.inspect("long-line").await;
+    assert!(browser.copy("holdfast revert").await.starts_with("holdfast revert /routes/2 "));
+    assert!(confirm(&undo).contains("3 keys of 3"));
+    assert_eq!(value("/routes/3").await, route("10.30.0.0/24"));
+
+    browser.open(&format!("{cluster}browse?prefix=/config/&key=/config/size")).await;
+    browser.inspect("deleted-key").await;
+    confirm(&browser.copy("holdfast revert").await);
+    assert_eq!(value("/config/size").await, "7");
+    browser.open(&format!("{cluster}browse?prefix=/config/db/&key=/config/db/password")).await;
+    browser.shows(&["named like a credential"]).await;
+    assert_eq!(run(&mut pasted(&site, &browser.copy("holdfast get").await)), "hunter2");
+
+    for (name, wrong) in [("deletions", "since=yesterdy"), ("drills", "month=x")] {
+        browser.open(&format!("{cluster}{name}?{wrong}")).await;
+        browser.shows(&["✕", if name == "drills" { "Audit report" } else { "Namespace" }]).await;
+        browser.inspect(&format!("wrong-{name}")).await;
+    }
+    browser.open(&format!("{cluster}space")).await;
+    browser.inspect("space").await;
+    browser.click_through("//button[.='Log out']").await;
+    browser.shows(&["Log in"]).await;
 }
 
 #[tokio::test]
@@ -101,7 +166,7 @@ async fn empty_failing_and_stale_pages_say_so() {
     browser.shows(&["Log in"]).await;
     browser.inspect("login").await;
     browser.open(&console.link).await;
-    browser.shows(&["✕ Not recoverable", "none of the given keys", "? Not proven"]).await;
+    browser.shows(&["✕ Not recoverable", "none of the given keys", "? No drill yet"]).await;
     assert!(on_vault(&log.site, "drill").await.succeeded);
     browser.shows(&["✓ Protected", "2 of 3 clusters need attention"]).await;
     browser.inspect("clusters").await;

@@ -1,6 +1,6 @@
 //! Follows the links of all pages, on a vault with planted secrets and awkward names.
 
-use super::pasted;
+use super::{commands, pasted};
 use crate::daemon::logged::{active, delete, put, switch_log_on, write};
 use crate::daemon::node_files::{save, save_control_plane, switch_on};
 use crate::daemon::recorded::{Damage, files, on_vault};
@@ -103,7 +103,7 @@ async fn crawl(console: &Console, starts: &[String]) -> String {
         let query = BTreeMap::from_iter(url.query_pairs().into_owned());
         let names: &[&str] = match query.contains_key("key") {
             true => &["key", "change"],
-            false => &["ns", "raw", "prefix", "q", "range", "since", "first"],
+            false => &["ns", "raw", "prefix", "q", "range", "since", "first", "change"],
         };
         let values = Vec::from_iter(names.iter().map(|name| query.get(*name).cloned()));
         let view = url.path().rsplit('/').next().unwrap().to_owned();
@@ -123,15 +123,25 @@ async fn crawl(console: &Console, starts: &[String]) -> String {
     all
 }
 
-fn commands(pages: &str) -> BTreeSet<String> {
-    let escaped =
-        pages.split("class=\"command\"><code>").skip(1).filter_map(|rest| rest.split('<').next());
-    let plain = |line: &str| {
-        "<>\"'&".chars().fold(line.to_owned(), |line, sign| {
-            line.replace(&format!("&#{};", u32::from(sign)), &sign.to_string())
-        })
-    };
-    escaped.map(plain).collect()
+/// The names in the commands of some pages must reach the program as they are.
+async fn run_commands(site: &Site, etcd: &Etcd, pages: &str) {
+    for line in commands(pages) {
+        let runnable = match line.split(' ').nth(1).unwrap() {
+            // The other reverts would overtake these.
+            "revert" if line.contains("--deleted") && !line.contains("--prefix") => {
+                line.replacen(" revert ", " revert --yes ", 1)
+            }
+            "vault" | "drills" | "restore" | "get" => format!("rm -f *.db; {line} > out"),
+            // These need a node or an API server, so they are only parsed.
+            _ => line.replacen(" --", " --help --", 1),
+        };
+        run(pasted(site, &runnable).env("ETCDCTL_ENDPOINTS", etcd.endpoint()));
+    }
+    let keys = contents::read(&etcd.client()).await.unwrap().records;
+    for key in [format!("/open/{MARKUP}"), format!("-{MARKUP}")] {
+        assert!(keys.contains_key(key.as_bytes()), "{key}: {:?}", commands(pages));
+    }
+    assert!(!site.path("shell/injected").exists());
 }
 
 #[tokio::test]
@@ -147,7 +157,10 @@ async fn no_page_writes_or_shows_a_secret_and_names_stay_text() {
     let start = async |line: &str| {
         Console::logged_in(site.command(&site.on_vault(&Vec::from_iter(line.split(' '))))).await
     };
-    let console = start("console --show-values /open/ --show-values /registry/secrets/").await;
+    let console = start(
+        "console --show-values /open/ --show-values /registry/secrets/ --show-values /registry/c",
+    )
+    .await;
     let (cluster, today) = (console.first_cluster().await, jiff::Timestamp::now().strftime("%F"));
     let health = ["/".to_owned(), format!("{cluster}drills?first={today}&last={today}")];
     let forms = [format!("from=@{first}"), "q=e".into(), "q=e&raw=1".into(), "q=\"><img".into()];
@@ -170,25 +183,7 @@ async fn no_page_writes_or_shows_a_secret_and_names_stay_text() {
     assert!(!health.contains("shop/") && !health.contains("/open/"), "{health}");
     assert_eq!(stored(), before);
 
-    for line in commands(&pages) {
-        match line.split(' ').nth(1).unwrap() {
-            // A revert refuses what an API server has encrypted.
-            "revert" if !line.contains("/open/sealed") => {
-                run(pasted(&site, &line.replacen(" revert ", " revert --yes ", 1))
-                    .env("ETCDCTL_ENDPOINTS", etcd.endpoint()))
-            }
-            "vault" | "drills" | "restore" => {
-                run(&mut pasted(&site, &format!("rm -f *.db; {line}")))
-            }
-            // These need a node or an API server, so they are only parsed.
-            _ => run(&mut pasted(&site, &format!("{line} --help"))),
-        };
-    }
-    let keys = contents::read(&etcd.client()).await.unwrap().records;
-    for key in [format!("/open/{MARKUP}"), format!("-{MARKUP}")] {
-        assert!(keys.contains_key(key.as_bytes()), "{key}: {:?}", commands(&pages));
-    }
-    assert!(!site.path("shell/injected").exists());
+    run_commands(&site, &etcd, &pages).await;
 
     let _damaged =
         Damage::Flipped.to(&files(&site.path("vault"), "/status").pop_first().unwrap().0);
@@ -198,6 +193,7 @@ async fn no_page_writes_or_shows_a_secret_and_names_stay_text() {
     let file = site.export("a file.db").await;
     let line = [
         "console",
+        "--show-values=/registry/configmaps/",
         "--sensitive-prefix=/registry/configmaps/shop/private",
         "--file",
         file.to_str().unwrap(),

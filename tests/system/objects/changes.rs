@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::daemon::recorded::{Recorded, json as printed_json};
+use crate::daemon::running::configure;
 
 #[tokio::test]
 async fn of_a_secret_only_harmless_fields_are_shown() {
@@ -26,6 +27,33 @@ async fn of_a_secret_only_harmless_fields_are_shown() {
         assert_has(&on_vault(&log.site, &format!("{line} --show-secrets")).await.out, &["9fzq2"]);
     }
     assert_has(&out(on_vault(&log.site, "kube get secret/db -n lab -o yaml").await), &["9fzq2"]);
+}
+
+#[tokio::test]
+async fn diffs_hide_what_the_console_calls_secret_and_nothing_else() {
+    let mut log = Recorded::start().await;
+    configure(&log.site, "", "  sensitivePrefixes: [/registry/configmaps/lab/bank, /bank/]\n");
+    log.site.back_up().await;
+    let versions = |mark: &str| {
+        let map = |name: &str, text: String| {
+            let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "data": {"text": text},
+                "metadata": {"name": name, "namespace": "lab"}});
+            put(&format!("/registry/configmaps/lab/{name}"), &map.to_string(), 0)
+        };
+        let secret = format!("zq{mark}");
+        let hidden = ["bank", "sh.helm.release.v1.blog.v1"].map(|name| map(name, secret.clone()));
+        hidden.into_iter().chain([map("open", format!("plain{mark}")), put("/bank/a", &secret, 0)])
+    };
+    let (first, _) = log.write(versions("1")).await;
+    log.write(versions("2")).await;
+    let diff = on_vault(&log.site, &format!("kube diff @{first} now")).await.out;
+    let logged = on_vault(&log.site, "kube log cm/bank -n lab -p").await.out;
+    let plain = on_vault(&log.site, &format!("diff @{first} now /bank/ -p")).await.out;
+    let all = format!("{diff}{logged}{plain}");
+    assert!(!all.contains("zq"), "{all}");
+    assert_has(&diff, &["text: plain2", "lab/bank", "blog.v1"]);
+    assert_has(&logged, &["*** (after)"]);
+    assert_has(&plain, &["a sensitive value"]);
 }
 
 #[tokio::test]

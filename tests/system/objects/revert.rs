@@ -141,10 +141,16 @@ async fn check_rollout(cluster: &mut Cluster<'_>) {
     assert_eq!(cluster.api_state(), json!(["good", 2, ["a.io/b"]]));
     cluster.until("rollout history -n shop deploy/api", "\n3 ").await;
     assert!(!cluster.get("rs -n shop").to_string().contains("holdfast"));
+    assert_eq!(cluster.reverted("deploy/api").await["status"], "unchanged");
+    assert_eq!(cluster.api_state()[0], "good");
     // Its installer has the field again, so this is no conflict.
     cluster.apply_api("next");
     cluster.stored().await;
     let undo = result["undo"].as_str().unwrap().strip_prefix("holdfast ").unwrap();
+    let overtaken = cluster.site.run(&words(&format!("{undo} -y --wait 1s"))).await;
+    assert_has(&failure(&overtaken), &["was edited after revision"]);
+    cluster.apply_api("good");
+    cluster.stored().await;
     out(cluster.site.run(&words(&format!("{undo} -y --wait 1s"))).await);
     assert_eq!(cluster.api_state()[0], "bad");
     cluster.kubectl("scale -n shop deploy/api --replicas 0");
@@ -168,6 +174,13 @@ async fn check_other_kinds(cluster: &mut Cluster<'_>) {
     cluster.kubectl("create deploy plain -n shop --image example");
     cluster.kubectl("scale -n shop deploy/plain --replicas 0");
     assert_has(&out(cluster.revert("deploy/plain --dry-run --wait 2m").await), &["the edit at"]);
+
+    // Nor does it for a revert that only removes a field.
+    cluster.kubectl("create cm small -n shop");
+    cluster.patch("cm/small", &json!({"data": {"wrong": "1"}}));
+    assert_eq!(cluster.reverted("cm/small").await["status"], "reverted");
+    let again = cluster.revert("cm/small -y --wait 2m").await;
+    assert!(cluster.get("cm/small -n shop")["data"].is_null(), "{}", again.out);
 
     let (file, spec) = (cluster.site.path("db.json"), json!({"size": 7}));
     let database = json!({"apiVersion": "example.com/v1", "kind": "Database",

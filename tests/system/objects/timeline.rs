@@ -424,22 +424,25 @@ async fn plain_keys_are_listed_by_what_they_share_and_expiries_are_left_out() {
             .as_str()
             .unwrap()
             .replace(&format!(" {}", site.on_vault(&[]).join(" ")), "");
-        let command = command.split_once(" --only-missing").map(|(a, b)| a.to_owned() + b).unwrap();
         format!("{}: {command}", entry["summary"].as_str().unwrap())
     };
     let listed = listed_with_gap(site, "deleted").await;
+    let flags =
+        |first: i64, last: i64| format!("--deleted --revision {} --through {last}", first - 1);
+    let single =
+        |key: &str, revision| format!("{key}: holdfast revert {key} {}", flags(revision, revision));
     let expected = [
         format!(
-            "2 keys that begin with /gate/routes/: holdfast revert /gate/routes/ --prefix --revision {}",
-            first - 1
+            "3 keys that begin with /gate/routes/: holdfast revert /gate/routes/ --prefix {}",
+            flags(first, fresh)
         ),
-        format!("/db/config: holdfast revert /db/config --revision {}", config - 1),
-        format!("/gate/routes/3: holdfast revert /gate/routes/3 --revision {}", fresh - 1),
-        format!("/gate/upstreams/1: holdfast revert /gate/upstreams/1 --revision {fresh}"),
-        format!("-x\\n: holdfast revert --revision {} -- $'-x\\x0a'", odd - 1),
-        format!("/gate/tls/a: holdfast revert /gate/tls/a --revision {}", odd - 1),
+        single("/db/config", config),
+        single("/gate/upstreams/1", fresh + 1),
+        format!("-x\\n: holdfast revert {} -- $'-x\\x0a'", flags(odd, odd)),
+        single("/gate/tls/a", odd),
         format!(
-            "/db/in-gap (after this time, in a gap of the log): holdfast revert /db/in-gap --revision {odd}"
+            "/db/in-gap (after this time, in a gap of the log): holdfast revert /db/in-gap {}",
+            flags(odd + 1, odd + 3)
         ),
     ];
     assert_eq!(Vec::from_iter(listed.as_array().unwrap().iter().map(line)), expected);

@@ -119,9 +119,16 @@ impl Round<'_> {
         if is_disturbed {
             scene.site.back_up().await;
         }
-        scene.confirmed(first.resume()).await.has(0, &[]);
-        assert_eq!(scene.keys("/m/").await, self.reverted(&live));
-        if !is_disturbed {
+        let (resumed, reverted) = (scene.confirmed(first.resume()).await, self.reverted(&live));
+        let kept = |keys: &Keys, is_touched: bool| {
+            let own = keys.iter().filter(|(key, _)| touched.contains(*key) == is_touched);
+            Keys::from_iter(own.map(|(key, own)| (key.clone(), own.clone())))
+        };
+        let after = scene.keys("/m/").await;
+        assert_eq!(kept(&after, false), kept(&reverted, false), "{resumed:?}");
+        assert_eq!(kept(&after, true), kept(&live, true), "{resumed:?}");
+        assert!(resumed.code == Some(0) || is_disturbed && after != reverted, "{resumed:?}");
+        if !is_disturbed && !is_killed {
             scene.compact().await;
             scene.site.back_up().await;
             scene.confirmed(first.undo()).await.has(0, &[]);
@@ -146,6 +153,6 @@ async fn revert_follows_a_model_under_other_writes_and_kills() {
         }
         round.wanted = scene.keys("/m/").await;
         round.prunes = (seed % 2 + number + number / 2 + number / 4) % 2 == 0;
-        round.run(number % 2 == 0, number % 4 != 0 && number % 8 != 7).await;
+        round.run(number % 2 == 0, number % 4 == 1 || number % 4 == 2).await;
     }
 }

@@ -37,7 +37,7 @@ async fn prefix_returns_within_low_limits_and_the_undo_outlasts_a_compaction() {
         revoke(&scene, ended).await;
         write(client, [delete_all("/a/", "/a0")]).await;
         write(client, [put("/a/07", "wrong", 0), put("/a/new", "1", 0), put("/a0", "2", 0)]).await;
-        let (mut before, revision) = (scene.keys("/a/").await, scene.revision().await);
+        let (before, revision) = (scene.keys("/a/").await, scene.revision().await);
 
         let line = format!("/a/ --prefix --revision {then} --prune");
         scene.revert(&line).await.has(1, &["lacks 2 values", "/a/07", "Run `holdfast backup`"]);
@@ -45,21 +45,20 @@ async fn prefix_returns_within_low_limits_and_the_undo_outlasts_a_compaction() {
         scene.site.back_up().await;
         let listed = ["+ /a/29\n", "+ /a/\\xff\\x00\n", "~ /a/07\n", "- /a/new\n", "! /a/gone "];
         scene.revert(&format!("{line} --dry-run")).await.has(0, &listed);
-        scene.run(&format!("holdfast revert {line}")).await.has(1, &["12 more", "give --yes"]);
+        scene.run(&format!("holdfast revert {line}")).await.has(1, &["11 more", "give --yes"]);
         assert_eq!(scene.revision().await, revision, "{version}");
 
-        let done = scene.revert(&line).await.has(0, &["34 keys of 34", "undo skips 1 key"]);
-        wanted.remove(&b"/a/gone"[..]);
+        let done = scene.revert(&line).await.has(0, &["33 keys of 33"]);
+        wanted.retain(|_, (_, lease)| *lease == 0);
         assert_eq!(scene.keys("/a/").await, wanted, "{version}");
         let outside = holdfast_tests::contents::read(client).await.unwrap();
         assert_eq!(outside.records[&b"/a0"[..]].value, "2");
-        scene.confirmed(done.resume()).await.has(0, &["except for 1 key with a lease"]);
+        scene.confirmed(done.resume()).await.has(0, &["except for 2 keys with a lease"]);
         assert_eq!(scene.revision().await, outside.revision);
 
         scene.compact().await;
         scene.site.back_up().await;
         scene.confirmed(done.undo()).await.has(0, &[]);
-        before.insert("/a/lock".into(), ("1".into(), living));
         assert_eq!(scene.keys("/a/").await, before, "{version}");
 
         // A put of this size fits. With its comparison, which repeats the key, it does not.
@@ -73,7 +72,7 @@ async fn prefix_returns_within_low_limits_and_the_undo_outlasts_a_compaction() {
 }
 
 #[tokio::test]
-async fn no_lease_is_dropped_or_taken_from_its_holder() {
+async fn no_key_that_had_a_lease_or_has_one_is_written() {
     let scene = Scene::start(Options::new(any_etcd())).await;
     let client = &scene.client;
     let [old, new, short] =
@@ -100,15 +99,15 @@ async fn no_lease_is_dropped_or_taken_from_its_holder() {
     write(client, later).await;
     scene.site.back_up().await;
 
-    let mut asking = scene.ask(&format!("/pg/ --prefix --revision {then} --prune")).await;
-    revoke(&scene, short).await;
-    asking.answer("y");
-    asking.ended().await.has(0, &["+ /pg/short", "3 keys of 4", "except for 3 keys with a lease"]);
+    let done = scene.revert(&format!("/pg/ --prefix --revision {then} --prune")).await;
+    let last =
+        format!("The keys that begin with /pg/ are as in revision {then}, except for 5 keys");
+    done.has(0, &["! /pg/short", "1 key of 1", &last]);
     let wanted = [
         ("/pg/leader", "two", new),
-        ("/pg/member", "primary", old),
+        ("/pg/member", "replica", old),
         ("/pg/config", "good", 0),
-        ("/pg/freed", "1", old),
+        ("/pg/freed", "1", 0),
         ("/pg/joined", "1", new),
     ];
     let wanted = wanted.map(|(key, value, lease)| (key.into(), (value.into(), lease)));
@@ -116,8 +115,9 @@ async fn no_lease_is_dropped_or_taken_from_its_holder() {
 
     let revision = scene.revision().await;
     for key in ["/pg/leader", "/pg/short", "/pg/joined --prune"] {
-        scene.revert(&format!("{key} --revision {then}")).await.has(1, &["no key is as in"]);
+        scene.revert(&format!("{key} --revision {then}")).await.has(1, &["1 key with a lease"]);
     }
+    scene.revert(&format!("/pg/l --prefix --revision {then}")).await.has(0, &["Note: 1 key with"]);
     let line = format!("/own/ --prefix --revision {then}");
     scene.revert(&line).await.has(1, &["1 key held with a lease"]);
     assert_eq!(scene.revision().await, revision);
@@ -136,7 +136,7 @@ async fn only_what_was_named_and_confirmed_is_written() {
 
     // No value is replaced, so the vault need not know the deletion. The undo needs it.
     let line = format!("--revision {then} -- $'-it\\'s \\xff\\n'");
-    let done = scene.revert(&line).await.has(0, &["needs `holdfast backup` before"]);
+    let done = scene.revert(&line).await.has(0, &["before etcd's next compaction"]);
     scene.confirmed(done.resume()).await.has(0, &["1 unchanged"]);
     scene.site.back_up().await;
     scene.confirmed(done.undo()).await.has(0, &["1 to delete"]);
@@ -148,6 +148,8 @@ async fn only_what_was_named_and_confirmed_is_written() {
     scene.revert(&format!("/c/new --revision {then}")).await.has(1, &["did not exist", "--prune"]);
     scene.revert(&format!("/c --revision {then}")).await.has(1, &["add --prefix"]);
     scene.revert("/c --before-delete /c/a --prune").await.has(1, &["add --prefix"]);
+    let moving = scene.revert("/c/ --prefix --before-delete --prune").await;
+    moving.has(1, &["would then undo. Give --revision"]);
     scene.revert("/c/a").await.has(2, &["--time"]);
 
     let revision = scene.revision().await;
@@ -220,7 +222,7 @@ async fn the_command_that_deleted_prints_replaces_no_key_that_exists_again() {
     scene.site.back_up().await;
     let listed = scene.run("holdfast deleted").await.has(0, &["2 keys that begin with /pg/"]);
     let done = scene.confirmed(listed.out.lines().last().unwrap()).await;
-    let done = done.has(1, &["1 key of 1", "another value for 1 deleted key"]);
+    let done = done.has(1, &["1 key of 1", "1 key written since"]);
     scene.confirmed(done.resume()).await.has(1, &["1 unchanged"]);
     let values = scene.keys("/pg/").await.into_values().map(|(value, _)| value);
     assert_eq!(Vec::from_iter(values), [b"old", b"new"]);

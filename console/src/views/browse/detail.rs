@@ -1,19 +1,20 @@
-//! The opened key: its value or a diff, and its history.
+//! The opened key: its value or a diff, its history, and the command that undoes a change.
 //!
 //! A key's history lacks what a gap in the log or a restore has changed. Its times are those at
 //! which the agent received the changes, so they are late after an outage.
 
 use askama::Template;
-use holdfast_kube::layout::{CLAIMS, VOLUMES};
 use holdfast_kube::print::title;
-use holdfast_restore::browse::{KeyHistory, Keys};
-use holdfast_restore::objects::edits;
+use holdfast_kube::secrecy::Secrecy;
+use holdfast_restore::browse::{KeyHistory, KeyRange, Keys};
+use holdfast_restore::objects::history::StepKind;
 use holdfast_restore::point::Points;
-use holdfast_restore::revert;
+use holdfast_restore::revert::Extent;
 use holdfast_restore::text::{self, printable};
 
+use super::commands::{Command, Event, State, printing};
 use crate::cluster::Request;
-use crate::mask::{History, HistoryPage, Mask, Masked};
+use crate::mask::{Change, History, HistoryPage, Mask, Masked};
 use crate::point::Point;
 use crate::query::Query;
 
@@ -28,15 +29,24 @@ pub(super) struct Detail {
     value: Option<Masked>,
     /// The other ways to look at it.
     others: Vec<(&'static str, Query)>,
-    /// The command that returns to the version that is shown.
-    revert: Option<String>,
-    /// Whether it is an object whose last change has deleted it.
-    is_deleted: bool,
+    undo: Option<Command>,
+    /// The commands that print what `value` hides.
+    printing: Vec<Command>,
     history: History,
     /// The history of the cluster's newest state.
     lineage: Vec<u8>,
     /// What the history may lack.
     gaps: Vec<String>,
+}
+
+/// What the page shows of the key.
+struct Shown {
+    caption: String,
+    value: Option<Masked>,
+    /// The states of the earlier and the later version.
+    sides: [Option<State>; 2],
+    /// What the page's command undoes.
+    event: Option<Event>,
 }
 
 impl Detail {
@@ -49,7 +59,8 @@ impl Detail {
         let (chain, query, reader) = (request.chain(), request.query, &request.reader());
         let (sensitive, points) = futures::join!(request.sensitive_prefixes(), Points::find(chain));
         let (allowed, restorable) = (&request.console.settings.shown_prefixes, points?.restorable);
-        let mask = Mask { reader, allowed, sensitive: &sensitive? };
+        let secrecy = Secrecy { layout: reader.layout.clone(), prefixes: sensitive? };
+        let mask = Mask { reader, allowed, secrecy };
         let mut changes =
             KeyHistory::new(chain, &restorable, Keys::Exact(key.into())).with_values();
         let page = HistoryPage {
@@ -57,7 +68,7 @@ impl Detail {
             opened: query.text("change"),
             with_status: query.bytes("status").is_some(),
         };
-        let read = mask.history(&mut changes, &page).await;
+        let read = mask.history((chain, &mut changes), &page).await;
         let mut gaps = Vec::from_iter(changes.gap_note());
         // A broken snapshot of long ago must not hide the value.
         let error = read.as_ref().err().map(ToString::to_string);
@@ -65,46 +76,38 @@ impl Detail {
         gaps.extend(obstacles.map(|reason| format!("Changes may be missing: {reason}")));
         let mut history = read.unwrap_or_default();
 
-        let (mut revert, moment) = (None, at.label());
-        let states = (from.map(|from| &from.selected), &at.selected);
-        let (caption, value) = match history.opened.take() {
-            Some((revision, diff)) => (format!("The change of revision {revision}"), Some(diff)),
-            None => match (mask.read(chain, key, states).await?, history.newest.take()) {
-                (Some(diff), _) if from.is_some() => {
-                    let earlier = from.map(Point::label).unwrap_or_default();
-                    (format!("From {earlier} (-) to {moment} (+)"), Some(diff))
-                }
-                (Some(value), _) => {
-                    revert = query.bytes("at").and_then(|_| revert_command(request, key, at));
-                    (format!("At {moment}"), Some(value))
-                }
-                (None, Some((revision, last))) => {
-                    let when = if revision > at.revision { "a later" } else { "an earlier" };
-                    (
-                        format!(
-                            "It does not exist at {moment}. This is {when} version, of revision {revision}."
-                        ),
-                        Some(last),
-                    )
-                }
-                (None, None) => (format!("It does not exist at {moment}."), None),
-            },
+        let mut others = others(query, from);
+        let shown = if let Some((opened, diff)) = history.opened.take() {
+            let shown = Shown::of_change(request, &history.changes[opened..], diff);
+            // Its command skips or refuses what was written since.
+            let is_overtaken = opened > 0 || !page.first.is_empty();
+            others.extend(shown.sides[0].filter(|_| is_overtaken).map(|before| {
+                let one = query.clone().with("change", "").with("from", "").with("changed", "");
+                ("Undo later changes too…", one.with("at", before.word()))
+            }));
+            shown
+        } else {
+            let states = (from.map(|from| &from.selected), &at.selected);
+            let value = mask.read(chain, key, states).await?;
+            let end = restorable.newest.as_ref().map_or(0, |span| span.end().revision);
+            Shown::of_states(request, &mut history, (from, at, end), value)
         };
+        let Shown { caption, value, sides, event } = shown;
         let place = reader.layout.place(key);
+        let hidden = value.as_ref().filter(|value| value.hides()).map(|value| value.has_sides);
+        let sides = [0, 1].map(|side| sides[side].filter(|_| hidden.is_some_and(|has| has[side])));
         Ok(Detail {
             query: query.clone(),
             title: place.as_ref().map_or_else(|| printable(key).into_owned(), title),
             is_object: place.is_some(),
             caption,
             value,
-            others: others(query, from)
-                .into_iter()
-                .chain(before_change(request, &history))
-                .collect(),
-            revert,
-            is_deleted: place.is_some()
-                && page.first.is_empty()
-                && history.changes.first().is_some_and(|last| last.is_of_deletion),
+            others,
+            undo: event.and_then(|event| match &place {
+                Some(place) => event.of_object(request, place),
+                None => event.of_keys(request, KeyRange { key: key.into(), is_prefix: false }),
+            }),
+            printing: printing(request, key, sides),
             history,
             lineage: chain
                 .catalogue()
@@ -121,26 +124,85 @@ impl Detail {
     }
 }
 
-/// `None`: no command can name the key, read it from a file, or change such an object.
-fn revert_command(request: &Request<'_>, key: &[u8], at: &Point) -> Option<String> {
-    let (settings, flags) =
-        (&request.console.settings, [at.flags(), request.opened.flags.clone()].concat());
-    match settings.layout.place(key) {
-        _ if key.contains(&0) => None,
-        Some(place) if [CLAIMS, VOLUMES].contains(&&*place.folder) => None,
-        Some(place) => Some(edits::command(&place, &[flags, settings.kube_flags.clone()].concat())),
-        None => request.line.map(|_| revert::command_line(key, &flags)),
+impl Shown {
+    /// The first of `changes`, which are newest first.
+    fn of_change(request: &Request<'_>, changes: &[Change], diff: Masked) -> Shown {
+        let Change { revision, lineage, before, after, .. } = &changes[0];
+        let state = |revision: Option<i64>| State::in_lineage(request, lineage, revision?);
+        Shown {
+            caption: format!("The change of revision {revision}"),
+            value: Some(diff),
+            sides: [state(*before), state(Some(*after))],
+            event: event_of(request, changes, "this change"),
+        }
+    }
+
+    /// The key in the states of the page. `end` is the vault's newest revision.
+    fn of_states(
+        request: &Request<'_>,
+        history: &mut History,
+        (from, at, end): (Option<&Point>, &Point, i64),
+        value: Option<Masked>,
+    ) -> Shown {
+        let (moment, mut sides) = (at.label(), [from.map(State::of), Some(State::of(at))]);
+        let last = history.changes.first().filter(|_| request.query.bytes("older").is_none());
+        let key = request.query.bytes("key").unwrap_or_default();
+        let is_object = request.console.settings.layout.parts(key).is_some();
+        let is_gone = last.is_some_and(|last| last.is_of_deletion);
+        let mut event = match Event::of_page(from, at, end) {
+            Some(event) if last.is_some_and(|last| last.revision <= event.before.revision) => None,
+            Some(event) if is_gone && is_object => {
+                Some(Event { extent: Extent::Deleted, name: "its deletion".to_owned(), ..event })
+            }
+            event => event,
+        };
+        let existed =
+            value.as_ref().is_some_and(|value| value.has_sides[usize::from(from.is_none())]);
+        if event.is_none() || !existed {
+            event = last.and(event_of(request, &history.changes, "its last change"));
+        }
+        let (caption, value) = match (value, from, history.newest.take()) {
+            (Some(diff), Some(from), _) => {
+                (format!("From {} (-) to {moment} (+)", from.label()), Some(diff))
+            }
+            (Some(value), None, _) => (format!("At {moment}"), Some(value)),
+            (None, _, Some(last)) => {
+                let is_later = last.revision > at.revision;
+                sides[1] = State::in_lineage(request, &last.lineage, last.state);
+                // No write shows its deletion.
+                if let Some(before) = sides[1].filter(|_| !is_later && !is_gone) {
+                    let name = "its deletion".to_owned();
+                    event =
+                        Some(Event { before, through: at.revision, extent: Extent::Deleted, name });
+                }
+                let caption = format!(
+                    "It does not exist at {moment}. This is {} version, of revision {}.",
+                    if is_later { "a later" } else { "an earlier" },
+                    last.revision
+                );
+                (caption, Some(last.value))
+            }
+            (None, _, None) => (format!("It does not exist at {moment}."), None),
+        };
+        Shown { caption, value, sides, event }
     }
 }
 
-/// The link to the state just before the opened change, which has the command.
-fn before_change(request: &Request<'_>, history: &History) -> Option<(&'static str, Query)> {
-    let change = history.changes.iter().find(|change| change.id == request.query.text("change"));
-    let change = change.filter(|change| change.follows && change.is_update)?;
-    let snapshot =
-        request.chain().catalogue().entries().rfind(|own| own.lineage_id == change.lineage)?;
-    let query = request.query.clone().with("change", "").with("from", "").with("changed", "");
-    Some(("Undo…", query.with("at", format!("{}@{}", snapshot.number, change.revision - 1))))
+/// The first of `changes`, which are newest first. The deletion of an object can take several.
+fn event_of(request: &Request<'_>, changes: &[Change], name: &str) -> Option<Event> {
+    let last = changes.first()?;
+    let ends = |change: &&Change| change.is_of_deletion && change.lineage == last.lineage;
+    let first = changes.iter().take_while(ends).last().unwrap_or(last);
+    Some(Event {
+        before: State::in_lineage(request, &last.lineage, first.before?)?,
+        through: last.after,
+        extent: match last.kind {
+            _ if last.is_of_deletion => Extent::Deleted,
+            StepKind::Create => Extent::All,
+            _ => Extent::Changed,
+        },
+        name: format!("{name} (revision {})", last.revision),
+    })
 }
 
 fn others(query: &Query, from: Option<&Point>) -> Vec<(&'static str, Query)> {

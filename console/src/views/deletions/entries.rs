@@ -126,7 +126,7 @@ impl Entries {
         let leased = shown.extract_if(.., |deletion| deletion.is_routine && !filter.all).count();
         for deletion in shown.iter().rev().take(MAX_ENTRIES) {
             let flags =
-                [past.pinned_before(deletion.began()), request.opened.flags.clone()].concat();
+                [past.history_options(deletion.began()), request.opened.flags.clone()].concat();
             let undo = keys::command(past, deletion, &flags).map_err(|why| why.to_string());
             let summary = keys::summary(deletion);
             self.shown.push(Entry { summary, ..Entry::new(request, past, deletion, undo) });

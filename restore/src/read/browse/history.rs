@@ -259,6 +259,19 @@ impl<'a> KeyHistory<'a> {
         });
     }
 
+    /// Leaves out the earlier histories, and the parts of this one that end by a revision.
+    pub fn skip_through(&mut self, lineage: &[u8], revision: i64) {
+        let end = |part: &Part<'_>| match part {
+            Part::Snapshot(entry, ..) => (entry.lineage_id == lineage).then_some(entry.revision),
+            Part::Log(span, through, _) => {
+                (span.base.lineage_id == lineage).then_some(span.route.through.min(*through))
+            }
+        };
+        let first = self.parts.iter().position(|part| end(part).is_some()).unwrap_or(0);
+        let ended = self.parts[first..].iter().map_while(end).take_while(|end| *end <= revision);
+        self.parts.drain(..first + ended.count());
+    }
+
     /// For a caller who will go back to the revision or the time of `goal`: asks for much of the
     /// log at once, and reads the next snapshot beside the log that follows it.
     pub fn read_ahead(&mut self, goal: RecoveryPoint) {

@@ -1,10 +1,11 @@
 //! Shows how two values of a key differ, as the hunks of a unified diff.
 //!
 //! The values of Kubernetes are never shown, because they may be Secrets. `holdfast kube` knows
-//! which parts of them are harmless.
+//! which parts of them are harmless. Nor are those below a sensitive prefix.
 
 use std::time::Duration;
 
+use holdfast_kube::key_ids::is_sensitive;
 use serde::de::IgnoredAny;
 use similar::TextDiff;
 
@@ -18,10 +19,12 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_INDENT: usize = 16;
 
 /// Lines without control characters. `None` is a key that does not exist.
-pub fn patch(before: Option<&KeyEntry>, after: Option<&KeyEntry>) -> String {
-    let sides = [before, after];
+pub fn patch(sides @ [before, after]: [Option<&KeyEntry>; 2], sensitive: &[Vec<u8>]) -> String {
     if sides.iter().flatten().any(|entry| is_kubernetes(&entry.key, &entry.value)) {
         return "(a value of Kubernetes: `holdfast kube diff` shows it)\n".to_owned();
+    }
+    if sides.iter().flatten().any(|entry| is_sensitive(&entry.key, &entry.value, sensitive)) {
+        return "(a sensitive value: `holdfast get` prints it)\n".to_owned();
     }
     let lease = match before.zip(after).filter(|(old, new)| old.lease != new.lease) {
         Some((old, new)) => format!("(lease {:x} -> {:x})\n", old.lease, new.lease),

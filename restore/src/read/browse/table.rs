@@ -28,6 +28,13 @@ pub struct KeyRange {
     pub is_prefix: bool,
 }
 
+impl KeyRange {
+    /// Whether a key is in it.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        if self.is_prefix { key.starts_with(&self.key) } else { key == self.key }
+    }
+}
+
 /// Keys in ascending order.
 pub struct KeyTable {
     spool: Spool,
@@ -55,6 +62,11 @@ impl TableWriter {
         self.piece.extend_from_slice(&length.to_le_bytes());
         self.piece.extend_from_slice(&message);
         if self.piece.len() >= PIECE_BYTES { self.write_piece() } else { Ok(()) }
+    }
+
+    /// The same for a key that was read.
+    pub(crate) fn push_entry(&mut self, entry: &KeyEntry) -> Result<(), BrowseError> {
+        self.push(&entry.as_record())
     }
 
     fn write_piece(&mut self) -> Result<(), BrowseError> {
@@ -86,7 +98,7 @@ impl KeyTable {
         let (mut chain, mut writer) = (chain.clone(), TableWriter::new()?);
         if !range.is_prefix {
             if let Some(entry) = get(&mut chain, selected, &range.key).await? {
-                writer.push(&entry.as_record())?;
+                writer.push_entry(&entry)?;
             }
             return writer.finish();
         }
@@ -96,7 +108,7 @@ impl KeyTable {
         let (mut writer, (sender, receiver)) = (Some(writer), mpsc::channel());
         let each = move |entry: Option<KeyEntry>| {
             let written = match entry {
-                Some(entry) => writer.iter_mut().try_for_each(|open| open.push(&entry.as_record())),
+                Some(entry) => writer.iter_mut().try_for_each(|open| open.push_entry(&entry)),
                 None => writer.take().into_iter().try_for_each(|open| {
                     sender.send(open.finish()?).map_err(|error| BrowseError::scratch(&error))
                 }),

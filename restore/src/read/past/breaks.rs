@@ -104,6 +104,23 @@ impl Past<'_> {
         self.gap_caveats(|gap| gap.from >= *began)
     }
 
+    /// Warns of the gaps that may hide writes after this one.
+    pub(crate) fn gaps_beyond(&self, write: Mark) -> Vec<Caveat> {
+        self.gap_caveats(|gap| gap.resumes > write)
+    }
+
+    /// A write at which a deletion has certainly ended. If no write shows it, that is the first
+    /// state after its break.
+    pub(crate) fn end_of(&self, trace: &Trace) -> Mark {
+        let gap = self.breaks.all.get(self.breaks.stretch(trace.began));
+        let end = gap.filter(|_| trace.unseen.is_some()).map(|gap| {
+            // After a restore that kept the revision, etcd's history reaches back before the break.
+            let is_later = gap.resumes.revision >= gap.from.revision;
+            if is_later { gap.resumes } else { Mark { revision: gap.snapshot, ..gap.resumes } }
+        });
+        end.map_or(trace.ended, |end| end.max(trace.ended))
+    }
+
     /// One warning for all the chosen breaks; `None` if none is chosen.
     pub(crate) fn gap_warning(&self, is_chosen: impl Fn(&Break) -> bool) -> Option<String> {
         let gaps = self.breaks.all.iter().filter(|gap| is_chosen(gap));

@@ -7,7 +7,7 @@ use holdfast_core::record::KeyValue;
 use holdfast_kube::deletions::{Version, recorded_release};
 use holdfast_kube::layout::{Layout, Place, VOLUMES};
 use holdfast_kube::state::Reader;
-use holdfast_kube::{Lifecycle, Object};
+use holdfast_kube::{Lifecycle, Object, ReadError};
 use holdfast_vault::log::Writes;
 
 use super::{Past, check_count};
@@ -78,16 +78,18 @@ impl Wanted {
     }
 }
 
+/// A key up to the end of its first word, such as `/apisix` of `/apisix/routes/1`.
+pub(crate) fn first_word(key: &[u8]) -> &[u8] {
+    let start = key.iter().position(u8::is_ascii_alphabetic).unwrap_or(0);
+    let word = key[start..].iter().take_while(|byte| byte.is_ascii_alphabetic()).count();
+    &key[..(start + word).max(1).min(key.len())]
+}
+
 impl Values {
-    /// A plain key's namespace ends with its first word, as `/apisix` does in `/apisix/routes/1`.
+    /// A plain key's namespace is its first word.
     pub(super) fn place(&self, key: &[u8]) -> Place {
         let object = self.0.as_ref().and_then(|reader| reader.layout.place(key));
-        object.unwrap_or_else(|| {
-            let start = key.iter().position(u8::is_ascii_alphabetic).unwrap_or(0);
-            let word = key[start..].iter().take_while(|byte| byte.is_ascii_alphabetic()).count();
-            let beginning = &key[..(start + word).max(1).min(key.len())];
-            Place::new("", &beginning.escape_ascii().to_string(), "")
-        })
+        object.unwrap_or_else(|| Place::new("", &first_word(key).escape_ascii().to_string(), ""))
     }
 
     /// The value must be whole if it is read as an object.
@@ -99,11 +101,12 @@ impl Values {
             is_going: lifecycle == Lifecycle::Terminating,
             is_unreadable: lifecycle == Lifecycle::Encrypted,
             has_lease: entry.lease != 0,
-            relations: None,
+            ..Version::default()
         };
         let Some(Reader { keyring, .. }) = &self.0 else { return version };
         let object = Object::read(&entry.key, &entry.value, entry.mod_revision, keyring);
-        version.with_object(object.ok().as_ref())
+        let lacks_key = object.as_ref().is_err_and(ReadError::lacks_key);
+        Version { lacks_key, ..version }.with_object(object.ok().as_ref())
     }
 
     /// Whether a value may be terminating, or be a volume. This is quicker than reading it.

@@ -21,7 +21,7 @@ const ENCRYPTED: &str = "the API server has encrypted the value, so it is unknow
     a deletionTimestamp already; `holdfast log KEY` lists the writes before the deletion";
 
 const NEWER: &str = "some of the deleted keys were written after this state, so it lacks their last \
-    values; `holdfast deleted` prints a command for each part";
+    values; `holdfast deleted` prints commands that return those";
 
 impl Points<'_> {
     /// The state just before the newest deletion of these keys began.

@@ -282,8 +282,9 @@ fn past_drills(out: &mut Markup, report: &DrillReport, history: &History) {
     out.add("<h2>Recovery times of drills</h2>\n<figure>", &[]);
     pictures::recovery_times(out, &drills, Some(&own), pictures::WIDTH);
     let caption = "<figcaption>From an empty directory to the first read from the restored etcd, \
-        in this drill (ring) and the recent ones before it. A cross is a drill that \
-        failed; it lies at 0 if no server answered.</figcaption></figure>\n";
+        in this drill (ring) and the recent ones before it. A triangle is a drill that passed in \
+        part. A cross is one that failed; it lies at 0 if no server answered.\
+        </figcaption></figure>\n";
     out.add(caption, &[]);
     drill_table(out, &Vec::from_iter(drills.iter().zip(ages)));
 }

@@ -27,7 +27,8 @@ pub fn page_of_aged_period(audit: &AgedAudit) -> String {
         out.add("<h2>Recovery times</h2>\n<figure>", &[]);
         pictures::recovery_times(&mut out, &audit.drills, None, pictures::WIDTH);
         let caption = "<figcaption>From an empty directory to the first read from the restored \
-            etcd. A cross is a drill that failed; it lies at 0 if no server answered.\
+            etcd. A triangle is a drill that passed in part. A cross is one that failed; it lies at \
+            0 if no server answered.\
             </figcaption></figure>\n<h2>All drills</h2>\n";
         out.add(caption, &[]);
         drill_table(&mut out, &audit.aged_drills());
@@ -36,7 +37,7 @@ pub fn page_of_aged_period(audit: &AgedAudit) -> String {
 }
 
 /// The page's plot of recovery times as an SVG element, `width` units wide. It has no styles, but
-/// the classes `grid`, `dot` and `cross`.
+/// the classes `grid`, `dot`, `triangle` and `cross`.
 pub fn recovery_plot(drills: &[PastDrill], width: u16) -> String {
     let mut out = Markup::default();
     pictures::recovery_times(&mut out, drills, None, width.into());
@@ -45,7 +46,8 @@ pub fn recovery_plot(drills: &[PastDrill], width: u16) -> String {
 
 fn banner(out: &mut Markup, audit: &AgedAudit) {
     let count = |result| audit.days.iter().filter(|day| day.result == result).count();
-    let (passed, due) = (count(DayResult::Passed), audit.days.len() - count(DayResult::Pending));
+    let passed = count(DayResult::Passed);
+    let due = audit.days.len() - count(DayResult::Pending) - count(DayResult::BeforeVault);
     let proven = format!("Restores were proven on {passed} of {}", text::count(due, "day"));
     let (class, title) = match count(DayResult::Failed) {
         _ if audit.drills.is_empty() => ("bad", "No drill is recorded for this period".to_owned()),

@@ -126,6 +126,7 @@ pub(super) fn recovery_times(
     let y = |ms: i64| BOTTOM - ms * (BOTTOM - TOP) / (lines * step);
     out.add(r#"<svg viewBox="0 0 {} 214" role="img" aria-label="Recovery times">"#, &[&width]);
     axis.draw(out, TOP, BOTTOM + 4);
+    out.add(r#"<text x="0" y="{}">UTC</text>"#, &[&(BOTTOM + 20)]);
     for ms in (0..=lines).map(|line| line * step) {
         let tenths = ms * 10 / unit_ms;
         let number = format!("{}.{}", tenths / 10, tenths % 10);
@@ -137,9 +138,14 @@ pub(super) fn recovery_times(
     for drill in drills {
         let (x, y) = (axis.x(drill.finished_ms), y(took(drill)));
         out.add("<g><title>{}</title>", &[&text::time(drill.finished_ms)]);
-        match drill.result != DrillResult::Failed {
-            true => out.add(r#"<circle class="dot" cx="{}" cy="{}" r="4"/>"#, &[&x, &y]),
-            false => cross(out, x, y),
+        match drill.result {
+            DrillResult::Passed => {
+                out.add(r#"<circle class="dot" cx="{}" cy="{}" r="4"/>"#, &[&x, &y]);
+            }
+            DrillResult::Partial => {
+                out.add(r#"<path class="triangle" d="M{} {}l6 10h-12z"/>"#, &[&x, &(y - 6)]);
+            }
+            DrillResult::Failed => cross(out, x, y),
         }
         out.add("</g>", &[]);
     }

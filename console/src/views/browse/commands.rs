@@ -1,0 +1,144 @@
+//! The commands beside a key or a folder: the one that undoes a change, and those that print what
+//! the page hides.
+
+use holdfast_kube::layout::{CLAIMS, Place, VOLUMES};
+use holdfast_restore::browse::KeyRange;
+use holdfast_restore::objects::deleted::{kube_command, naming, undelete_command};
+use holdfast_restore::objects::edits;
+use holdfast_restore::plan::{shell_line, shell_word};
+use holdfast_restore::revert::{Extent, Scope};
+
+use crate::cluster::Request;
+use crate::point::Point;
+
+/// A command line, and the sentence above it.
+pub(super) struct Command {
+    pub(super) purpose: String,
+    pub(super) line: String,
+}
+
+/// A revision in the history of a snapshot.
+#[derive(Clone, Copy)]
+pub(super) struct State {
+    pub(super) snapshot: u64,
+    pub(super) revision: i64,
+}
+
+/// The writes after a state and through a revision.
+pub(super) struct Event {
+    pub(super) before: State,
+    pub(super) through: i64,
+    pub(super) extent: Extent,
+    /// What it is, as in "This undoes …".
+    pub(super) name: String,
+}
+
+impl State {
+    pub(super) fn of(point: &Point) -> State {
+        State { snapshot: point.selected.number, revision: point.revision }
+    }
+
+    /// `None`: the vault has no snapshot of that history.
+    pub(super) fn in_lineage(
+        request: &Request<'_>,
+        lineage: &[u8],
+        revision: i64,
+    ) -> Option<State> {
+        let mut snapshots = request.chain().catalogue().entries();
+        Some(State { snapshot: snapshots.rfind(|own| own.lineage_id == lineage)?.number, revision })
+    }
+
+    /// Its name in links.
+    pub(super) fn word(self) -> String {
+        format!("{}@{}", self.snapshot, self.revision)
+    }
+
+    fn history_flags(self) -> Vec<String> {
+        vec!["--snapshot".to_owned(), self.snapshot.to_string()]
+    }
+
+    fn flags(self) -> Vec<String> {
+        [vec!["--revision".to_owned(), self.revision.to_string()], self.history_flags()].concat()
+    }
+}
+
+impl Event {
+    /// The changes between the two states of a page, or since the one that was chosen. `end` is
+    /// the vault's newest revision.
+    pub(super) fn of_page(from: Option<&Point>, at: &Point, end: i64) -> Option<Event> {
+        let (before, through, name) = match from {
+            Some(from) => (from, at.revision, format!("the changes since {}", from.label())),
+            None => (at, end, format!("all changes since {}", at.label())),
+        };
+        let before = State::of(before);
+        (before.revision < through).then_some(Event {
+            before,
+            through,
+            extent: Extent::Changed,
+            name,
+        })
+    }
+
+    /// The command for plain keys. `None`: a revert reads no file, or cannot name them.
+    pub(super) fn of_keys(self, request: &Request<'_>, range: KeyRange) -> Option<Command> {
+        let flags = [self.before.history_flags(), request.opened.flags.clone()].concat();
+        let scope = Scope { range, extent: self.extent, through: Some(self.through) };
+        let line = request.line.and(scope.command(self.before.revision, &flags))?;
+        let deletes =
+            if self.extent == Extent::All { ", and deletes what that has made" } else { "" };
+        let purpose = format!(
+            "This undoes {}{deletes}. It skips a key that was written later, and asks first.",
+            self.name
+        );
+        Some(Command { purpose, line })
+    }
+
+    /// The command for an object. `None`: only kubectl deletes one, and a volume is not reverted.
+    pub(super) fn of_object(self, request: &Request<'_>, place: &Place) -> Option<Command> {
+        let (before, flags) = (self.before, kube_flags(request));
+        let line = match self.extent {
+            Extent::Deleted => {
+                undelete_command(&[naming(&[place]), before.flags(), flags].concat())
+            }
+            Extent::All => return None,
+            _ if [CLAIMS, VOLUMES].contains(&&*place.folder) => return None,
+            _ => {
+                let flags = [before.history_flags(), flags].concat();
+                edits::command(place, (before.revision, Some(self.through)), &flags)
+            }
+        };
+        Some(Command { purpose: format!("This undoes {}. It asks first.", self.name), line })
+    }
+}
+
+fn kube_flags(request: &Request<'_>) -> Vec<String> {
+    [&request.opened.flags[..], &request.console.settings.kube_flags].concat()
+}
+
+/// The commands that print an earlier and a later version of a key in a terminal.
+pub(super) fn printing(
+    request: &Request<'_>,
+    key: &[u8],
+    sides: [Option<State>; 2],
+) -> Vec<Command> {
+    let command = |what: &str, line| Command { purpose: format!("This prints {what}."), line };
+    let place = request.console.settings.layout.place(key);
+    let words = |words: &[&str]| Vec::from_iter(words.iter().map(|word| (*word).to_owned()));
+    match (place.as_ref().map(|place| naming(&[place])), sides) {
+        (Some(name), [Some(old), Some(new)]) => {
+            let moments = Vec::from([old, new].map(|state| format!("@{}", state.revision)));
+            let all = [moments, name, words(&["--show-secrets"]), kube_flags(request)];
+            vec![command("the difference with all values", kube_command("diff", &all.concat()))]
+        }
+        (Some(name), [Some(state), None] | [None, Some(state)]) => {
+            let all = [name, words(&["-o", "yaml"]), state.flags(), kube_flags(request)];
+            vec![command("the whole object", kube_command("get", &all.concat()))]
+        }
+        _ if key.contains(&0) => Vec::new(),
+        _ => Vec::from_iter(sides.into_iter().flatten().map(|state| {
+            let flags = shell_line(&[state.flags(), request.opened.flags.clone()].concat());
+            let line = format!("holdfast get {flags} -- {}", shell_word(key));
+            command(&format!("the value at revision {}", state.revision), line)
+        })),
+    }
+}
