@@ -17,12 +17,13 @@ mod summary;
 #[cfg(test)]
 mod tests;
 
+use holdfast_kube::layout::{DEFINITIONS, Place};
 use holdfast_kube::print::diff;
 use holdfast_kube::secrecy::{Secrecy, Secret};
 use holdfast_kube::state::Reader;
 use holdfast_kube::{DecodeError, Object, ReadError};
 use holdfast_restore::browse::{BrowseError, KeyEntry, as_text, get, is_kubernetes, value_patch};
-use holdfast_restore::objects::object;
+use holdfast_restore::objects::{object, state};
 use holdfast_restore::select::Selected;
 use holdfast_vault::chain::Chain;
 use serde_json::Value;
@@ -42,14 +43,16 @@ const UNREADABLE: &str = "This object cannot be decoded; `holdfast kube get` say
 const INCOMPLETE: &str = "Fields that this version of Holdfast does not know are left out.";
 const BINARY: &str = "This value is not text; `holdfast get` prints it.";
 
-/// The rules for one cluster.
+/// The rules for one key.
 pub(crate) struct Mask<'a> {
     /// Decrypts and decodes objects.
-    pub(crate) reader: &'a Reader,
+    reader: &'a Reader,
     /// Free text is shown only below these prefixes.
-    pub(crate) allowed: &'a [Vec<u8>],
+    allowed: &'a [Vec<u8>],
     /// No content of a secret value is shown, even if it is allowed.
-    pub(crate) secrecy: Secrecy,
+    secrecy: Secrecy,
+    /// The CustomResourceDefinition of the key's object, or null.
+    definition: Value,
 }
 
 /// A value before the masking.
@@ -69,7 +72,25 @@ struct Pair<'a> {
     note: &'static str,
 }
 
-impl Mask<'_> {
+impl<'a> Mask<'a> {
+    /// `state` is the one that the page shows.
+    pub(crate) async fn new(
+        (chain, state): (&Chain, &Selected),
+        (reader, allowed): (&'a Reader, &'a [Vec<u8>]),
+        sensitive: Vec<Vec<u8>>,
+        key: &[u8],
+    ) -> Mask<'a> {
+        let definition = async {
+            let (group, plural) = reader.layout.parts(key)?[0].split_once('/')?;
+            let place = Place::new(DEFINITIONS, "", &format!("{plural}.{group}"));
+            // Without it, fewer names are shown.
+            object(reader, &state::find(chain, state, reader, &place).await.ok()??).ok()
+        };
+        let secrecy = Secrecy { layout: reader.layout.clone(), prefixes: sensitive };
+        let definition = definition.await.map(|object| object.json).unwrap_or_default();
+        Mask { reader, allowed, secrecy, definition }
+    }
+
     /// A key in a state, or how it differs from an `earlier` one. `None` if neither has it.
     pub(crate) async fn read(
         &self,
@@ -91,7 +112,7 @@ impl Mask<'_> {
     fn diff(&self, entries: [Option<&KeyEntry>; 2]) -> Masked {
         let pair = self.pair(entries);
         match pair.plain.map_or(pair.sides[0] == pair.sides[1], |[old, new]| old == new) {
-            true => pair.whole().with_note("The content is the same in both versions."),
+            true => pair.whole().unchanged(),
             false => pair.noted(Masked::of_diff(&pair.patch())),
         }
     }
@@ -104,7 +125,11 @@ impl Mask<'_> {
         let (rule, note) = rules.max().unwrap_or((Rule::All, ""));
         let is_plain = decoded.iter().flatten().all(|own| own.plain.is_some());
         Pair {
-            sides: fields::mask(rule, [old, new].map(|own| own.map(|own| &own.json))),
+            sides: fields::mask(
+                rule,
+                [old, new].map(|own| own.map(|own| &own.json)),
+                &self.definition,
+            ),
             plain: is_plain.then(|| [old, new].map(|own| own?.plain)),
             note,
         }
@@ -165,7 +190,7 @@ impl<'a> Decoded<'a> {
 
     fn of_text(text: &'a str) -> Self {
         let json = serde_json::from_str(text).unwrap_or_else(|_| Value::from(text));
-        let [_, masked] = fields::mask(Rule::Known, [None, Some(&json)]);
+        let [_, masked] = fields::mask(Rule::Known, [None, Some(&json)], &Value::Null);
         let is_harmless = masked.as_ref() == Some(&json) && embedded::secrets(text).is_empty();
         Decoded { json, plain: is_harmless.then_some(text.as_bytes()), rule: Rule::Known, note: "" }
     }

@@ -28,6 +28,8 @@ pub(crate) struct Point {
     pub(crate) revision: i64,
     /// When it began; `None`: the backup does not record that.
     pub(crate) time_ms: Option<i64>,
+    /// Whether no moment was named. The log may have gone on since it was selected.
+    pub(crate) is_now: bool,
 }
 
 impl Point {
@@ -35,8 +37,9 @@ impl Point {
         let (word, is_vault) = (word.trim(), Origin::of(chain) == Origin::Vault);
         let number =
             |text: &str| text.parse().with_context(|| format!("`{text}` is not a revision"));
+        let is_now = matches!(word, "" | "now");
         let selected = match (word.split_once('@'), word.parse::<Selector>()) {
-            _ if matches!(word, "" | "now") => point::select(chain, None).await?,
+            _ if is_now => point::select(chain, None).await?,
             (Some(("", revision)), _) => {
                 point::select(chain, Some(Selector::Revision(number(revision)?))).await?
             }
@@ -61,7 +64,7 @@ impl Point {
             (None, Some(revision)) if revision < entry.revision => (revision, None),
             (None, _) => (entry.revision, is_vault.then(|| entry.moment_ms())),
         };
-        Ok(Point { selected, warnings, revision, time_ms })
+        Ok(Point { selected, warnings, revision, time_ms, is_now })
     }
 
     /// The word that names the same state at a later time.

@@ -173,6 +173,7 @@ impl<'a> Live<'a> {
             client: self.client,
             manager: MANAGER,
             drops_unknown_fields: false,
+            leaves_trace: true,
             is_dry_run,
         };
         writer.overwrite(&self.path, wanted).await.map_err(|reason| match reason {
@@ -258,7 +259,7 @@ impl<'a> Revert<'a> {
 }
 
 impl Applied<'_> {
-    /// etcd's revision of the write.
+    /// etcd's revision of its last write.
     pub fn revision(&self) -> Option<i64> {
         self.revert.result.text("/metadata/resourceVersion").parse().ok()
     }
@@ -294,7 +295,7 @@ impl Applied<'_> {
     ///
     /// # Errors
     /// See [`RevertError`].
-    pub async fn release(&self) -> Result<(), RevertError> {
+    pub async fn release(&mut self) -> Result<(), RevertError> {
         let Revert { live: Live { client, path, controllers, .. }, old, result } = &self.revert;
         for _ in 0..MAX_ATTEMPTS {
             let now = read(client, path).await?;
@@ -304,7 +305,10 @@ impl Applied<'_> {
             let version = Some(now.text("/metadata/resourceVersion"));
             match set_managers(client, path, fields::managers_after(old, &now), version).await {
                 Err(error) if error.code == 409 => {}
-                answer => return Ok(answer?),
+                answer => {
+                    self.revert.result = answer?;
+                    return Ok(());
+                }
             }
         }
         Err(RevertError::Refused("others keep writing it"))

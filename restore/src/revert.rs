@@ -18,7 +18,7 @@ mod scope;
 mod write;
 
 pub use cover::{Cover, newest_point, wait_for_log};
-pub use plan::{Action, Plan, Step};
+pub use plan::{Action, Plan, Step, can_end_at};
 pub use scope::{Extent, Scope};
 pub use write::{Written, write};
 
@@ -52,6 +52,9 @@ pub enum RevertError {
     /// The event ends in this revision, which is newer than the vault.
     #[error("the vault does not have revision {0} yet; run `holdfast backup`")]
     EndsTooLate(i64),
+    /// The event ends in this revision, which is newer than etcd.
+    #[error("--through {0} is above etcd's present revision")]
+    EndsInFuture(i64),
 }
 
 /// Whether etcd has refused a call with this text. Its messages are part of its API.

@@ -217,9 +217,11 @@ async fn a_day_has_passed_only_if_all_of_its_drills_are_known_and_have() {
     let audit = site.audit().await;
     assert_eq!(audit.gaps()[1].period.to_string(), "2025-01-06 to 2025-01-07");
     let page = page_of_period(&audit);
-    for part in ["drills of prod-eu", "on 5 of 10 days, and FAILED on 1", "&#60;b&#62;/a/key"] {
+    for part in ["drills of prod-eu", "on 5 of 9 days, and FAILED on 1", "&#60;b&#62;/a/key"] {
         assert!(page.contains(part), "{part}: {page}");
     }
+    let marks = ["dot", "triangle", "cross"].map(|mark| format!("class=\"{mark}\""));
+    assert_eq!(marks.map(|mark| page.matches(&mark).count()), [7, 1, 1]);
     assert!(!format!("{:?}", audit.without_names()).contains("/a/key"));
 
     site.lose_report(1).await;
@@ -246,7 +248,7 @@ async fn a_day_with_overdue_data_is_not_proven() {
     let audit = site.audit().await;
     assert_eq!(audit.age_summary().unwrap(), "oldest 39d 0h, overdue in 2 drills");
     let page = page_of_aged_period(&audit);
-    for part in ["proven on 2 of 5 days", "On 2 days, a drill restored data", ">39d 0h<"] {
+    for part in ["proven on 2 of 4 days", "On 2 days, a drill restored data", ">39d 0h<"] {
         assert!(page.contains(part), "{part}: {page}");
     }
 

@@ -159,7 +159,7 @@ fn of_revert(error: &RevertError) -> Option<Failure> {
         RevertError::Point(error) => of_point(error),
         RevertError::Etcd(error) => of_cause(error),
         RevertError::Kubernetes(_) | RevertError::EndsTooEarly(_) => Some(Failure::Refused),
-        RevertError::EndsTooLate(_) => Some(Failure::NotFound),
+        RevertError::EndsTooLate(_) | RevertError::EndsInFuture(_) => Some(Failure::NotFound),
     }
 }
 

@@ -18,6 +18,8 @@ use clap::{Arg, Args};
 use connection::Connection;
 use holdfast_policies::outcome::{Caveat, Failure, Kind, Outcome};
 use holdfast_restore::browse::{KeyRange, is_kubernetes};
+use holdfast_restore::past::Past;
+use holdfast_restore::point::Points;
 use holdfast_restore::revert::{self, Action, Cover, Extent, Plan, RevertError, Scope};
 use holdfast_restore::select::Selected;
 use holdfast_restore::text;
@@ -102,6 +104,8 @@ struct Run<'a> {
     revision: i64,
     /// The flags that name its history, if the cluster was restored since.
     history: Vec<String>,
+    /// Whether the plan's revision of etcd can be the `--through` of a command.
+    is_nameable: bool,
     plan: Plan,
     /// What the vault held at the time of the plan.
     cover: Cover,
@@ -210,7 +214,24 @@ impl<'a> Run<'a> {
             Some(selected.number).filter(|_| selected.is_from_earlier_history(vault.chain()));
         let history =
             super::given_flags([("--snapshot", earlier.map(|number| number.to_string()))]);
-        let run = Run { arguments, outcome, connection, history, revision, plan, cover, sensitive };
+        // The revisions of another cluster mean nothing in the vault.
+        let mut is_nameable = connection.is_backed_up();
+        if is_nameable && earlier.is_some() {
+            let points = Points::find(vault.chain()).await?;
+            let past = Past::new(vault.chain(), &points, None);
+            is_nameable = revert::can_end_at(&past, &selected, plan.etcd_revision);
+        }
+        let run = Run {
+            arguments,
+            outcome,
+            connection,
+            history,
+            is_nameable,
+            revision,
+            plan,
+            cover,
+            sensitive,
+        };
         run.check_choice()?;
         Ok(run)
     }
@@ -248,12 +269,13 @@ impl<'a> Run<'a> {
                 format!("this reverts only the key {key} itself; for those below it, add --prefix");
             self.outcome.add(Kind::AsRequested, text);
         }
-        if let Some(through) = arguments.through.filter(|_| self.plan.is_empty()) {
-            let (keys, first) = (self.keys(), revision + 1);
+        if let Some(through) = arguments.through {
+            let (keys, during) = (self.keys(), self.revisions(through));
             let done = if arguments.deleted { "deleted" } else { "changed" };
-            let text = format!("the revisions {first} to {through} have not {done} {keys}");
-            // A key that they have made may be gone again.
-            ensure!(arguments.prune, Failure::NotFound.because(text));
+            let text = format!("nothing has {done} {keys} {during}");
+            ensure!(!self.plan.is_empty(), Failure::NotFound.because(text));
+            let text = format!("keys were only created {during}. Add --prune to delete them");
+            ensure!(arguments.prune || !self.plan.wants_nothing(), Failure::NotFound.because(text));
             return Ok(());
         }
         if self.plan.is_empty() {
@@ -283,6 +305,10 @@ impl<'a> Run<'a> {
             self.outcome.add(Kind::ContentUnsaved, self.lacking(&cover));
         }
         if arguments.dry_run {
+            if let left @ 1.. = self.plan.differing() - self.plan.writes() {
+                let text = format!("the revert would leave out {}", text::count(left, "key"));
+                self.outcome.add(Kind::NotAllBack, text);
+            }
             consent::permit(self.outcome, Consent::Unattended)?;
             outln!("Nothing was changed (--dry-run).");
             return Ok(());

@@ -38,13 +38,17 @@ pub(super) enum Rule {
     All,
 }
 
-/// Both versions with their hidden values replaced.
-pub(super) fn mask(rule: Rule, [old, new]: [Option<&Value>; 2]) -> [Option<Value>; 2] {
+/// Both versions with their hidden values replaced. `definition` is that of their kind, or null.
+pub(super) fn mask(
+    rule: Rule,
+    [old, new]: [Option<&Value>; 2],
+    definition: &Value,
+) -> [Option<Value>; 2] {
     [(old, new, false), (new, old, true)].map(|(own, other, is_later)| {
         let node = Node { own: own?, other, is_later };
         Some(match rule {
             Rule::Known => node.without_known(""),
-            Rule::Unsafe => node.without_unsafe(Position::of(node.own)),
+            Rule::Unsafe => node.without_unsafe(Position::of(node.own, definition)),
             Rule::Content => node.without_content(&[]),
             Rule::All => node.hidden(),
         })
@@ -88,12 +92,13 @@ impl<'a> Node<'a> {
         }
     }
 
-    fn without_unsafe(self, position: Position) -> Value {
+    fn without_unsafe(self, position: Position<'_>) -> Value {
         match self.own {
             Value::Array(_) => self.map(|_, item| item.without_unsafe(position)),
             Value::Object(fields) if position.shows_names(fields) => {
                 self.map(|name, field| field.without_unsafe(position.field(name)))
             }
+            Value::String(text) if position.shows(self.own) => self.without_embedded(text),
             own if !own.is_object() && position.shows(own) => own.clone(),
             _ => self.hidden(),
         }

@@ -62,6 +62,8 @@ pub(crate) struct Change {
     pub(crate) kind: StepKind,
     /// It has deleted the key, or written an object that is terminating.
     pub(crate) is_of_deletion: bool,
+    /// The key had a lease before it or after it, so no revert writes it.
+    pub(crate) has_lease: bool,
     /// Otherwise the vault lacks the changes just before it.
     pub(crate) follows: bool,
     pub(crate) summary: String,
@@ -154,6 +156,7 @@ impl Mask<'_> {
             after: selectable(chain, change),
             kind,
             is_of_deletion: change.deleted || own.1.as_ref().is_some_and(is_going),
+            has_lease: entries.iter().flatten().any(|entry| entry.lease != 0),
             follows,
             summary,
             managers: shortened(&writers.join(", "), MAX_MANAGER_CHARS),

@@ -20,6 +20,9 @@ const CONTEXT_CHARS: usize = 60;
 const MAX_WORD_BYTES: usize = 32;
 /// After this time, more is marked than has changed.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// A long line is compared with the likest of the other side's lines this near to its own place.
+const MAX_SHIFT: usize = 8;
+const SAME: &str = "The content is the same in both versions.";
 const CUT: &str = "This is too long to be shown whole; the command line prints all.";
 
 /// What a page may show of a value, or of the difference between two.
@@ -57,16 +60,23 @@ impl Masked {
         let is_change = |line: &&str| line.starts_with(['+', '-']);
         let (deadline, runs) =
             (Instant::now() + TIMEOUT, all.chunk_by(|a, b| is_change(a) && is_change(b)));
-        let lines = runs.flat_map(|run| run.iter().map(move |line| (line, run)));
-        Masked::new(lines.map(|(line, run)| match line.split_at_checked(1) {
+        let lines = runs.flat_map(|run| {
+            let (old, new) = run.split_at(run.partition_point(|line| line.starts_with('-')));
+            let old_lines = old.iter().enumerate().map(move |line| (line, new));
+            old_lines.chain(new.iter().enumerate().map(move |line| (line, old)))
+        });
+        Masked::new(lines.map(|((at, line), opposite)| match line.split_at_checked(1) {
             Some((sign @ ("+" | "-"), text)) => {
-                let opposite = run.iter().filter(|other| !other.starts_with(sign));
-                let other = opposite.filter(|_| text.len() > LONG_BYTES).map(|other| &other[1..]);
+                let near =
+                    opposite.iter().take(at + MAX_SHIFT + 1).skip(at.saturating_sub(MAX_SHIFT));
+                let other = near.filter(|_| text.len() > LONG_BYTES).map(|other| &other[1..]);
                 let mut parts = vec![(false, format!("{sign} "))];
-                parts.extend(match other.max_by_key(|other| likeness(text, other)) {
-                    Some(other) => changes(text, other, deadline),
-                    None => vec![(false, unquoted(text))],
-                });
+                parts.extend(
+                    match other.max_by_key(|other| shared_ends(text, other).iter().sum::<usize>()) {
+                        Some(other) => changes(text, other, deadline),
+                        None => vec![(false, unquoted(text))],
+                    },
+                );
                 Line { class: if sign == "+" { "added" } else { "removed" }, parts }
             }
             Some((" ", text)) => {
@@ -102,6 +112,15 @@ impl Masked {
         Masked { lines, notes: Vec::from_iter(is_cut.then_some(CUT)), has_sides: [false; 2] }
     }
 
+    /// Says that it stands for two versions with one content.
+    pub(super) fn unchanged(self) -> Masked {
+        self.with_note(SAME)
+    }
+
+    pub(crate) fn is_unchanged(&self) -> bool {
+        self.notes.contains(&SAME)
+    }
+
     pub(super) fn with_note(mut self, note: &'static str) -> Masked {
         self.notes.extend(Some(note).filter(|note| !note.is_empty()));
         self
@@ -120,15 +139,18 @@ fn unquoted(text: &str) -> String {
     parts.map_or_else(|| text.to_owned(), |(name, word)| format!("{name}{HIDDEN}{word}"))
 }
 
-/// The bytes that two lines share at their beginnings and ends.
-fn likeness(one: &str, other: &str) -> usize {
-    let start = one.bytes().zip(other.bytes()).take_while(|(a, b)| a == b).count();
-    start + one.bytes().rev().zip(other.bytes().rev()).take_while(|(a, b)| a == b).count()
+/// The bytes that two lines share at their beginnings, and in the rest at their ends.
+fn shared_ends(one: &str, other: &str) -> [usize; 2] {
+    let bytes = |(a, b): (char, char)| (a == b).then(|| a.len_utf8());
+    let start: usize = one.chars().zip(other.chars()).map_while(bytes).sum();
+    let ends = one[start..].chars().rev().zip(other[start..].chars().rev());
+    [start, ends.map_while(bytes).sum()]
 }
 
 /// The parts of a line that differ from the `other` one, and a little of those that do not.
 fn changes(text: &str, other: &str, deadline: Instant) -> Vec<(bool, String)> {
-    let (own, other) = (words(text), words(other));
+    let ends = shared_ends(text, other);
+    let (own, other) = (words(text, ends), words(other, ends));
     let steps =
         similar::capture_diff_slices_deadline(Algorithm::Myers, &own, &other, Some(deadline));
     let part = |(tag, range, _): (DiffTag, std::ops::Range<usize>, _)| {
@@ -143,15 +165,18 @@ fn changes(text: &str, other: &str, deadline: Instant) -> Vec<(bool, String)> {
     steps.iter().map(|step| part(step.as_tag_tuple())).collect()
 }
 
-fn words(text: &str) -> Vec<&str> {
-    let mut words = Vec::new();
-    for mut word in text.split_inclusive(|letter: char| !letter.is_alphanumeric()) {
+/// The shared beginning, the words after it, and the shared end.
+fn words(text: &str, [start, end]: [usize; 2]) -> Vec<&str> {
+    let (middle, last) = text[start..].split_at(text.len() - start - end);
+    let mut words = vec![&text[..start]];
+    for mut word in middle.split_inclusive(|letter: char| !letter.is_alphanumeric()) {
         while let Some(end) = (MAX_WORD_BYTES..word.len()).find(|end| word.is_char_boundary(*end)) {
             words.push(&word[..end]);
             word = &word[end..];
         }
         words.push(word);
     }
+    words.push(last);
     words
 }
 

@@ -21,7 +21,12 @@ fn of_kind(kind: &str, mut fields: Value) -> Value {
 
 fn mask<'a>(reader: &'a Reader, allowed: &'a [Vec<u8>]) -> Mask<'a> {
     let prefixes = ["/app/keys/", "/registry/configmaps/bank/"].map(Vec::from).into();
-    Mask { reader, allowed, secrecy: Secrecy { layout: reader.layout.clone(), prefixes } }
+    Mask {
+        reader,
+        allowed,
+        secrecy: Secrecy { layout: reader.layout.clone(), prefixes },
+        definition: Value::Null,
+    }
 }
 
 /// Its lines, with the marked parts in brackets.
@@ -163,7 +168,7 @@ proptest! {
             let secret = if is_number { json!(pin) } else { json!(format!("p{pin}")) };
             let named = json!({format!("token-{pin}"): true});
             let metadata = json!({"annotations": {"a": secret}, "labels": {"b": secret}});
-            let fields = json!({"metadata": metadata, "spec": filled(&document, &secret), "users": named});
+            let fields = json!({"metadata": metadata, "spec": filled(&document, &secret), "users": named, "status": {"keys": {format!("sk-{}", "abcdefgh".repeat(pin as usize % 5)): 1}}});
             entry(WIDGET, &of_kind("Widget", fields))
         };
         let [one, other] = [(1234, 5678), (4321, 8765)]
@@ -189,6 +194,8 @@ fn by_default_a_pod_shows_its_image_and_only_the_names_of_its_texts() {
         assert!(text.contains(part), "no {part} in {text}");
     }
     assert!(!text.contains("hunter"), "{text}");
+    let typed = ["https://bob:hunter1@example.com/web", "bob:hunter2@example.com/web"];
+    assert!(!shown_with(&[], &pod(typed[0], ""), &pod(typed[1], "")).contains("hunter"));
     let allowed = shown_with(&["/registry/pods/shop/"], &pod("a", "first"), &pod("a", "second"));
     assert!(allowed.contains("- second") && !allowed.contains("value: second"), "{allowed}");
 }
@@ -242,7 +249,7 @@ fn only_the_credentials_of_a_file_are_hidden() {
         (r#"{"apiKey":"X","level":2}"#, Some(r#"{"apiKey":"*","level":2}"#)),
         (r#"["--token","X","--port","1"]"#, Some(r#"["--token","*","--port","1"]"#)),
     ] {
-        let [_, masked] = fields::mask(Rule::Known, [None, Some(&text.into())]);
+        let [_, masked] = fields::mask(Rule::Known, [None, Some(&text.into())], &Value::Null);
         let masked = masked.unwrap().as_str().unwrap().replace(fields::HIDDEN, "*");
         assert_eq!(masked, expected.unwrap_or(text));
     }
@@ -291,8 +298,9 @@ fn a_credential_is_found_as_people_write_it() {
         r#"{"postgres://a:Planted@db": 1}"#,
         "https://Planted@example.com/a/b jdbc:oracle:thin:app/Planted@db:1521/x app:Planted@unix(/s)/db",
     ];
-    let masked =
-        |text: &str| fields::mask(Rule::Known, [None, Some(&text.into())])[1].take().unwrap();
+    let masked = |text: &str| {
+        fields::mask(Rule::Known, [None, Some(&text.into())], &Value::Null)[1].take().unwrap()
+    };
     for text in texts {
         assert!(!masked(text).to_string().contains("Planted"), "{text}");
     }
@@ -314,7 +322,7 @@ proptest! {
     fn any_text_is_masked_without_a_panic(
         text in "(env|--token|password|key|value|kind:Secret|://|PRIVATE KEY|-----BEGIN |[-:=@<>{}\\[\\]\"'\\\\#, \t\r\né\u{a0}a]){0,30}",
     ) {
-        fields::mask(Rule::Known, [Some(&"token=a".into()), Some(&text.into())]);
+        fields::mask(Rule::Known, [Some(&"token=a".into()), Some(&text.into())], &Value::Null);
     }
 }
 
@@ -344,6 +352,19 @@ fn each_difference_in_a_long_line_is_marked() {
     let (old, new) = (list(["alpha", "beta"]), format!("new line\n{}", list(["gamma", "delta"])));
     let masked = mask(&reader, &allowed).diff([Some(&entry("a", &old)), Some(&entry("a", &new))]);
     let text = lines(&masked).join("\n");
-    let marks = ["[alpha,]", "[beta,]", "+ new line\n", "[gamma,]", "[delta,]"];
+    let marks = ["[alpha,]", "[be]", "+ new line\n", "[gamma,]", "[del]"];
     assert!(marks.iter().all(|mark| text.contains(mark)) && text.len() < 2_000, "{text}");
+}
+
+#[test]
+fn a_custom_resource_shows_the_names_that_its_definition_declares() {
+    let user = json!({"properties": {"role": {}, "keys": {"additionalProperties": {}}}});
+    let schema = json!({"properties": {"spec": {"properties": {"users": {"items": user}}}}});
+    let versions = json!([{"name": "v1", "schema": {"openAPIV3Schema": schema}}]);
+    let reader = Reader::default();
+    let mask = Mask { definition: json!({"spec": {"versions": versions}}), ..mask(&reader, &[]) };
+    let users = json!([{"role": "admin", "keys": {"hunter": true}}]);
+    let widget = entry(WIDGET, &of_kind("Widget", json!({"spec": {"users": users}})));
+    let text = lines(&mask.whole(&widget)).join("\n");
+    assert!(text.ends_with("  users:\n  - keys: ••••••••\n    role: ••••••••"), "{text}");
 }

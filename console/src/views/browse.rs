@@ -123,7 +123,7 @@ impl Browse<'_> {
         if let Some(key) = query.bytes("key") {
             self.detail = Some(Detail::read(request, key, from.as_ref(), &at).await?);
         } else if is_raw && query.bytes("q").is_none() {
-            self.folder = Folder::read(request, from.as_ref(), &at).await?;
+            self.folder = Folder::read(request, (from.as_ref(), &at), has_objects).await?;
         }
         Ok(())
     }

@@ -205,7 +205,7 @@ impl Choice {
         };
         let file = format!("revision-{}.db", point.revision);
         let member = " --name copy --peer-url http://localhost:2380 --data-dir copy.etcd --dry-run";
-        let is_newest = matches!(request.query.text("at").trim(), "" | "now");
+        let is_newest = point.is_now;
         let mut commands = [
             // A moment would make `recover` discard what the node has beyond the backup.
             match is_newest && request.line.is_some() {

@@ -52,6 +52,13 @@ impl Break {
         if self.from.history == self.resumes.history { GoneIn::Gap } else { GoneIn::Restore }
     }
 
+    /// The first state that lies after it. After a restore that kept the revision, etcd's history
+    /// reaches back before the break.
+    pub fn end(&self) -> Mark {
+        let is_later = self.resumes.revision >= self.from.revision;
+        if is_later { self.resumes } else { Mark { revision: self.snapshot, ..self.resumes } }
+    }
+
     /// The trace of a key that had this version before the break, and is gone or replaced after it.
     /// `remaining` are the objects that the break has added or changed.
     pub fn trace(&self, key: &[u8], place: Place, version: Version, remaining: &[Place]) -> Trace {

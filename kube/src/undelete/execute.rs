@@ -313,6 +313,7 @@ impl Plan<'_> {
 
     fn writer(&self, manager: &'static str) -> Writer<'_> {
         Writer {
+            leaves_trace: false,
             client: self.client,
             manager,
             drops_unknown_fields: self.context.options.drop_unknown_fields,

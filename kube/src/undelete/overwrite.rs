@@ -49,6 +49,8 @@ pub(crate) struct Writer<'a> {
     pub(crate) manager: &'a str,
     /// Otherwise a field that the cluster does not know fails the request.
     pub(crate) drops_unknown_fields: bool,
+    /// The manager is recorded even if the write only removes fields.
+    pub(crate) leaves_trace: bool,
     /// The API server stores nothing.
     pub(crate) is_dry_run: bool,
 }
@@ -85,6 +87,17 @@ impl Writer<'_> {
         Ok(self.client.call(method, &path, Some(body)).await?.into())
     }
 
+    /// The field managers of an object, and this one. The API server drops a manager without a
+    /// field, so it gets an annotation that the object does not have.
+    fn with_own_entry(&self, live: &Object) -> Value {
+        let others = live.list("/metadata/managedFields").iter();
+        let own = json!({"manager": self.manager, "operation": "Update",
+            "apiVersion": live.api_version(), "time": format!("{:.0}", jiff::Timestamp::now()),
+            "fieldsType": "FieldsV1",
+            "fieldsV1": {"f:metadata": {"f:annotations": {"f:holdfast.io/reverted": {}}}}});
+        others.filter(|entry| entry["manager"] != self.manager).cloned().chain([own]).collect()
+    }
+
     /// Replaces the content of an object, and returns the result. `wanted` gets the present object,
     /// and gives the content, or `None` if the plan does not hold for that object.
     pub(crate) async fn overwrite(
@@ -96,8 +109,11 @@ impl Writer<'_> {
             let live = cluster::get(self.client, path).await.map_err(Unwritten::Api)?;
             let live = live.filter(|live| !live.is_terminating()).ok_or(Unwritten::Deleted)?;
             let sent = for_replacement(&wanted(&live).ok_or(Unwritten::Changed)?, &live).into();
-            let Object { json, .. } = &sent;
-            let result = match self.send(Method::PUT, path, json).await {
+            let Object { mut json, .. } = Object::clone(&sent);
+            if self.leaves_trace {
+                json["metadata"]["managedFields"] = self.with_own_entry(&live);
+            }
+            let result = match self.send(Method::PUT, path, &json).await {
                 Err(error) if error.code == 409 => continue,
                 answer => answer.map_err(Unwritten::Api)?,
             };
@@ -117,7 +133,7 @@ pub(crate) async fn set_managers(
     path: &str,
     managers: Vec<Value>,
     version: Option<&str>,
-) -> Result<(), ApiError> {
+) -> Result<Object, ApiError> {
     // An empty list would change nothing; one empty entry clears it.
     let managers = if managers.is_empty() { json!([{}]) } else { managers.into() };
     let mut metadata = json!({"managedFields": managers, "annotations": {PLACEHOLDER: null}});
@@ -126,7 +142,7 @@ pub(crate) async fn set_managers(
     }
     // Under another manager, since an empty map of annotations would count as its field.
     let (path, patch) = (format!("{path}?fieldManager=holdfast"), json!({"metadata": metadata}));
-    client.call(Method::PATCH, &path, Some(&patch)).await.map(drop)
+    client.call(Method::PATCH, &path, Some(&patch)).await.map(Object::from)
 }
 
 impl Written {

@@ -47,12 +47,6 @@ pub enum EditError {
          with another content is that of --revision {0}"
     )]
     Gap(i64),
-    /// The last edit may be a revert. This revision has the version before it.
-    #[error(
-        "its last edit has taken back the one before, and may be that of this command. To undo it \
-         anyway, give --revision {0}"
-    )]
-    MayBeRevert(i64),
 }
 
 /// An edit.
@@ -169,43 +163,26 @@ pub async fn last_edit(
         }
     };
     let (mut after, mut has_gap) = (read(&later)?, false);
-    // An edit that names no writer, with the object after it. The edit before it is read too.
-    let mut anonymous = None::<(Edit, Object)>;
     while later.entry.version > 1 {
         let is_same_life = |earlier: &KeyChange| {
             earlier.lineage == later.lineage
                 && earlier.entry.create_revision == later.entry.create_revision
         };
-        let Some(earlier) = history.next().await?.filter(is_same_life) else {
-            has_gap = true;
-            break;
-        };
+        let earlier = history.next().await?.filter(is_same_life).ok_or(EditError::Forgotten)?;
         let before = read(&earlier)?;
         has_gap |= earlier.entry.version + 1 != later.entry.version
             && !is_same_generation(&before, &after);
         if controllers.is_edit(&before, &after) {
-            // A revert that only removes fields leaves no field manager behind.
-            if let Some((edit, result)) = anonymous {
-                return match controllers.is_edit(&before, &result) {
-                    true => Ok(edit),
-                    false => Err(EditError::MayBeRevert(edit.revision - 1)),
-                };
-            }
             if has_gap {
                 return Err(EditError::Gap(selectable(chain, &earlier)));
             }
             let (revision, managers) = (later.entry.mod_revision, after.writers(Some(&before)));
-            let (stored, time_ms) = (earlier.entry.clone(), later.time_ms);
-            let edit = Edit { before: before.clone(), stored, revision, time_ms, managers };
-            if !edit.managers.is_empty() {
-                return Ok(edit);
-            }
-            anonymous = Some((edit, after));
+            let (stored, time_ms) = (earlier.entry, later.time_ms);
+            return Ok(Edit { before, stored, revision, time_ms, managers });
         }
         (later, after) = (earlier, before);
     }
-    let none = if has_gap { EditError::Forgotten } else { EditError::Unedited };
-    anonymous.map(|(edit, _)| edit).ok_or(none)
+    Err(if has_gap { EditError::Forgotten } else { EditError::Unedited })
 }
 
 /// The command that undoes the edits of an object after one revision and through another. The

@@ -171,12 +171,13 @@ impl<'a> Past<'a> {
         self.lineages.get(write.history).copied().unwrap_or_default()
     }
 
-    fn history_of(&self, lineage: &[u8]) -> usize {
+    /// The number of the history with this id.
+    pub fn history_of(&self, lineage: &[u8]) -> usize {
         self.lineages.iter().rposition(|own| *own == lineage).unwrap_or(0)
     }
 
     /// The write after a state, with that state's time.
-    pub(crate) fn mark_after(&self, state: &Selected) -> Mark {
+    pub fn mark_after(&self, state: &Selected) -> Mark {
         let Some(entry) = self.chain.catalogue().get(state.number) else { return Mark::default() };
         let time_ms = state.log.as_ref().map_or(entry.moment_ms(), |tail| tail.time_ms);
         let revision = state.revision(entry.revision) + 1;

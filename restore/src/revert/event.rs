@@ -4,7 +4,7 @@
 //! that differ between the two states. A key that exists shows by its revision whether it was
 //! written since. One that is missing does not, so the later deletions are read too.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use holdfast_api::client::Client;
@@ -36,6 +36,8 @@ pub(super) struct Target {
     pub(super) left: KeyTable,
     /// Why a missing key may have been deleted by another event.
     pub(super) doubts: Vec<Caveat>,
+    /// etcd's revision up to which later deletions were looked for.
+    pub(super) searched: Option<i64>,
 }
 
 /// An event in a vault.
@@ -55,8 +57,10 @@ pub(super) struct Event<'a> {
 struct Deletions {
     /// By the event, each with its last deletion.
     own: HashMap<Box<[u8]>, Mark>,
-    later: HashSet<Box<[u8]>>,
+    /// By others, each with its last deletion.
+    later: HashMap<Box<[u8]>, Mark>,
     doubts: Vec<Caveat>,
+    searched: Option<i64>,
 }
 
 impl Event<'_> {
@@ -95,7 +99,7 @@ impl Event<'_> {
                 continue;
             }
             let mod_revision = match &after {
-                None if !deletions.later.contains(key) => 0,
+                None if !deletions.later.contains_key(key) => 0,
                 Some(new) if !is_of_deletions && new.mod_revision <= self.last.revision => {
                     new.mod_revision
                 }
@@ -117,7 +121,12 @@ impl Event<'_> {
             );
             Caveat::new(Kind::ChangesHidden, text)
         }));
-        let target = Target { wanted: wanted.finish()?, left: left.finish()?, doubts };
+        let target = Target {
+            wanted: wanted.finish()?,
+            left: left.finish()?,
+            doubts,
+            searched: deletions.searched,
+        };
         Ok(noted.map(|()| target))
     }
 
@@ -125,6 +134,11 @@ impl Event<'_> {
     async fn state_after(&self) -> Result<Noted<(KeyTable, bool)>, RevertError> {
         let (Past { chain, points, .. }, range) = (self.past, &self.scope.range);
         let etcd = self.etcd.filter(|_| self.last.history == self.past.end().history);
+        if let Some(client) = etcd
+            && client.serving().await?.1.revision < self.last.revision
+        {
+            return Err(RevertError::EndsInFuture(self.last.revision));
+        }
         if let Some(client) = etcd
             && let Some(table) = live::read_at(client, range, self.last.revision).await?
         {
@@ -162,30 +176,30 @@ impl Event<'_> {
         while let Some((mark, change)) = past.next(&mut history, 0).await?
             && mark >= self.first
         {
-            // A restored history may repeat the old writes of the one before it.
-            let is_own = mark <= self.last && mark.history == self.first.history;
-            if change.deleted && is_own && self.scope.extent == Extent::Deleted {
-                if !is_kubernetes(&change.entry.key, &[]) {
-                    found.own.entry(change.entry.key.into()).or_insert(mark);
-                }
-            } else if change.deleted && mark > self.last && mark.revision > self.last.revision {
-                found.later.insert(change.entry.key.into());
+            if change.deleted {
+                self.sort(&mut found, change.entry.key.into(), mark);
             }
             if found.own.len() + found.later.len() > MAX_DELETED_KEYS {
                 return Err(BrowseError::TooMany("2,000,000 keys were deleted since then").into());
             }
         }
         found.doubts = [past.gaps_beyond(self.last), past.caveats()].concat();
-        let Some(client) = self.etcd else { return Ok(found) };
+        let Some(client) = self.etcd else {
+            let text = "the vault is not known to have this cluster's writes, so a missing key may \
+                have been created and deleted again. If the cluster was restored, run `holdfast \
+                backup` first";
+            found.doubts.push(Caveat::new(Kind::ChangesHidden, text));
+            return Ok(found);
+        };
         let known = past.end().revision - 1;
         let known = match self.last.history == past.end().history {
             true => known.max(self.last.revision),
             false => known,
         };
-        let newer = known + 1..=client.serving().await?.1.revision;
+        let newer = known + 1..=*found.searched.insert(client.serving().await?.1.revision);
         let is_whole = live::replay(client, newer, |write| {
             if write.is_deletion && keys.has(write.key) && found.later.len() <= MAX_DELETED_KEYS {
-                found.later.insert(write.key.into());
+                found.later.insert(write.key.into(), past.end());
             }
         });
         if !is_whole.await || found.later.len() > MAX_DELETED_KEYS {
@@ -198,6 +212,23 @@ impl Event<'_> {
             found.doubts.push(Caveat::new(kind, text));
         }
         Ok(found)
+    }
+
+    /// Takes a deletion that is older than those so far.
+    fn sort(&self, found: &mut Deletions, key: Box<[u8]>, mark: Mark) {
+        let is_of_deletions = self.scope.extent == Extent::Deleted;
+        // What a restore has taken away has no deletion of its own.
+        if mark > self.last || is_of_deletions && mark.history > self.first.history {
+            found.later.entry(key).or_insert(mark);
+            return;
+        }
+        // A restored history may begin with the same writes as the one before it.
+        if found.later.get(&key).is_some_and(|later| later.revision == mark.revision) {
+            found.later.remove(&key);
+        }
+        if is_of_deletions && !is_kubernetes(&key, &[]) {
+            found.own.entry(key).or_insert(mark);
+        }
     }
 
     /// The last values of the keys that the event has written before it deleted them.

@@ -124,6 +124,13 @@ pub(super) fn decide(
     })
 }
 
+/// Whether `--through` can name this revision of the newest history after a state. It cannot if the
+/// state's own history, or one in between, has a revision of that number too.
+pub fn can_end_at(past: &Past<'_>, selected: &Selected, revision: i64) -> bool {
+    let last = past.mark_from(past.mark_after(selected), revision);
+    last.is_some_and(|last| last.history == past.end().history)
+}
+
 impl Plan {
     /// Compares a state of the vault with etcd. `is_backed_up`: the vault is known to be that
     /// cluster's.
@@ -146,7 +153,12 @@ impl Plan {
                 .take(Event { past: &past, scope: &scope, etcd, first, last }.read(selected).await?)
         } else {
             let wanted = KeyTable::read(chain, selected, &scope.range).await?;
-            Target { wanted, left: TableWriter::new()?.finish()?, doubts: Vec::new() }
+            Target {
+                wanted,
+                left: TableWriter::new()?.finish()?,
+                doubts: Vec::new(),
+                searched: None,
+            }
         };
         let plan = Plan::compare(Arc::new(target), client, scope).await?;
         let doubts = plan.target.doubts.iter().filter(|_| plan.count(Action::Create) > 0);
@@ -202,9 +214,9 @@ impl Plan {
         self.target.wanted.is_empty()
     }
 
-    /// Whether the range has no key on either side.
+    /// Whether the range has no key on either side, and the event has written none.
     pub fn is_empty(&self) -> bool {
-        self.counts.is_empty()
+        self.counts.is_empty() && self.target.left.is_empty()
     }
 
     /// The number of keys that are not as they were, and should be.

@@ -4,6 +4,7 @@
 //! halved, until the limits are kept and each changed key stands alone. A transaction whose answer
 //! was lost can be sent again: if etcd has applied it, its comparisons fail.
 
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use holdfast_api::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, TxnReq
 use holdfast_api::txn;
 use holdfast_policies::outcome::Permit;
 
-use super::{Plan, RevertError, Step, is_refusal, live};
+use super::{Action, Plan, RevertError, Step, is_refusal, live};
 
 /// etcd's default for `--max-txn-ops`.
 const MAX_OPERATIONS: usize = 128;
@@ -23,6 +24,8 @@ const MAX_BYTES: usize = 512 << 10;
 /// With these pauses the attempts outlast the election of a leader.
 const MAX_ATTEMPTS: u32 = 5;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The most keys that are remembered as deleted since the plan.
+const MAX_DELETED: usize = 1_000_000;
 
 /// What a run has done.
 #[derive(Debug, Clone, Default)]
@@ -91,10 +94,23 @@ pub async fn write(
 ) -> Result<(), RevertError> {
     let (max_operations, max_bytes) = (MAX_OPERATIONS, MAX_BYTES);
     let mut writer = Writer { client, written, sent_bytes, max_operations, max_bytes };
+    // A comparison cannot tell that a missing key was created and deleted during the question.
+    let mut deleted = HashSet::new();
+    if let Some(searched) = plan.target.searched.filter(|_| plan.count(Action::Create) > 0) {
+        live::replay(client, searched + 1..=client.serving().await?.1.revision, |write| {
+            let counts = write.is_deletion && plan.scope.range.contains(write.key);
+            deleted.extend((counts && deleted.len() < MAX_DELETED).then(|| write.key.to_vec()));
+        })
+        .await;
+    }
     let (mut batch, mut bytes) = (Vec::new(), 0);
     for step in plan.steps() {
         let step = step?;
         if !step.action.writes() {
+            continue;
+        }
+        if deleted.contains(step.key()) {
+            writer.written.conflicts += 1;
             continue;
         }
         if batch.len() >= writer.max_operations || bytes + step.bytes() > writer.max_bytes {

@@ -172,8 +172,8 @@ impl Subject<'_> {
             is_current,
             Failure::Refused.because(format!(
                 "the backup lacks the present version of {name}, so its last edit is not known. \
-                 Run `holdfast backup` and try again, or return to the backup's newest state ({}) \
-                 with: {}",
+                 Run `holdfast backup` and try again. This command returns to the backup's newest \
+                 state ({}), and so also takes back any revert since then: {}",
                 text::time(newest.time_ms),
                 arguments.command(&self.place, (newest.revision, None))
             ))
@@ -192,6 +192,11 @@ impl Subject<'_> {
     ) -> anyhow::Result<()> {
         let (chain, name) = (self.source.vault.chain(), title(&self.place));
         let written = live.object.text("/metadata/resourceVersion").parse().unwrap_or(i64::MAX);
+        let newest = newest_point(chain).await?.map_or(0, |newest| newest.revision);
+        ensure!(
+            through <= written.max(newest) || chosen.is_from_earlier_history(chain),
+            Failure::NotFound.because(format!("--through {through} is above the newest revision"))
+        );
         if written <= through && !chosen.is_from_earlier_history(chain)
             || !live.controllers.is_edit(old, &live.object)
         {
@@ -205,7 +210,7 @@ impl Subject<'_> {
             state => state,
         };
         let state =
-            state.with_context(|| format!("cannot tell whether {name} was edited since"))?;
+            state.with_context(|| format!("cannot tell whether {name} was edited since; to undo any edits, leave --through out"))?;
         let is_same = |then: Object| {
             then.uid() == live.object.uid() && !live.controllers.is_edit(&then, &live.object)
         };
@@ -462,17 +467,22 @@ async fn carry_out(
         bail!(Failure::Refused.because(format!("cannot revert {name}: {}", plain(&reason))));
     }
     let is_whole = revert.overridden().is_empty();
-    let applied = revert.write(&permit).await.with_context(|| format!("cannot revert {name}"))?;
+    let mut applied =
+        revert.write(&permit).await.with_context(|| format!("cannot revert {name}"))?;
+    errln!("Written. Watching whether it stays.");
+    let verdict = applied.watch(arguments.wait).await;
+    let released = match verdict {
+        Ok(Verdict::Reverted) => applied.release().await,
+        _ => Ok(()),
+    };
     if let Some(saved) = saved {
         let undo = arguments.command(place, (saved, applied.revision()));
         outln!("To take it back: {undo}");
         fields["undo"] = undo.into();
     }
-    errln!("Written. Watching whether it stays.");
-    let verdict = applied.watch(arguments.wait).await;
     match verdict.with_context(|| format!("{name} was written, but cannot be read again"))? {
         Verdict::Reverted => {
-            if let Err(error) = applied.release().await {
+            if let Err(error) = released {
                 outcome
                     .add(Kind::NotAllBack, format!("its old field managers are not back: {error}"));
             }

@@ -8,8 +8,7 @@ use holdfast_restore::revert::{Action, Cover, Extent, Scope};
 impl Run<'_> {
     /// Prints the command that writes the rest of this plan, and adds it to the report.
     pub(super) fn print_resume(&self, cover: &Cover, report: &mut Report) {
-        // The revisions of another cluster mean nothing in the vault.
-        let planned = self.connection.is_backed_up().then_some(self.plan.etcd_revision);
+        let planned = self.is_nameable.then_some(self.plan.etcd_revision);
         let scope = &self.plan.scope;
         let scope = Scope { through: scope.through.or(planned), ..scope.clone() };
         report.resume = scope.command(self.revision, &[&self.history, &self.flags()[..]].concat());

@@ -11,6 +11,7 @@ use holdfast_restore::browse::patch;
 use holdfast_restore::revert::{Action, Plan, Scope, Step, Written};
 use holdfast_restore::text;
 use serde_json::{Map, Value, json};
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
 
@@ -105,18 +106,23 @@ impl Run<'_> {
         let (Scope { range, through, .. }, revision) = (&self.plan.scope, self.revision);
         let (keys, not) = (self.keys(), if holds { "" } else { " not" });
         let all = if holds || !range.is_prefix { "" } else { " all" };
-        let (verb, first) = (if range.is_prefix { "are" } else { "is" }, revision + 1);
+        let verb = if range.is_prefix { "are" } else { "is" };
         let writes = if self.arguments.deleted { "deletions" } else { "writes" };
         match *through {
             None => format!("{keys} {verb}{not}{all} as in revision {revision}"),
-            Some(last) if last == first => {
-                format!("the {writes} of {keys} in revision {last} are{not}{all} undone")
-            }
             Some(last) => {
-                format!(
-                    "the {writes} of {keys} in revisions {first} to {last} are{not}{all} undone"
-                )
+                format!("the {writes} of {keys} {} are{not}{all} undone", self.revisions(last))
             }
+        }
+    }
+
+    /// When the event was that ends with this revision.
+    pub(super) fn revisions(&self, last: i64) -> String {
+        let first = self.revision + 1;
+        match last.cmp(&first) {
+            Ordering::Equal => format!("in revision {last}"),
+            Ordering::Greater => format!("in revisions {first} to {last}"),
+            Ordering::Less => format!("between revision {} and the restored {last}", self.revision),
         }
     }
 

@@ -175,12 +175,14 @@ async fn check_other_kinds(cluster: &mut Cluster<'_>) {
     cluster.kubectl("scale -n shop deploy/plain --replicas 0");
     assert_has(&out(cluster.revert("deploy/plain --dry-run --wait 2m").await), &["the edit at"]);
 
-    // Nor does it for a revert that only removes a field.
+    // A revert that only removes a field is still known as one.
     cluster.kubectl("create cm small -n shop");
     cluster.patch("cm/small", &json!({"data": {"wrong": "1"}}));
     assert_eq!(cluster.reverted("cm/small").await["status"], "reverted");
-    let again = cluster.revert("cm/small -y --wait 2m").await;
-    assert!(cluster.get("cm/small -n shop")["data"].is_null(), "{}", again.out);
+    assert_eq!(cluster.reverted("cm/small").await["status"], "unchanged");
+    assert!(
+        !cluster.get("cm/small -n shop --show-managed-fields").to_string().contains("holdfast")
+    );
 
     let (file, spec) = (cluster.site.path("db.json"), json!({"size": 7}));
     let database = json!({"apiVersion": "example.com/v1", "kind": "Database",

@@ -19,6 +19,23 @@ async fn listed_with_gap(site: &Site, line: &str) -> Value {
     serde_json::from_str(&output.out).unwrap()
 }
 
+#[tokio::test]
+async fn an_entry_says_how_much_is_back_and_what_the_rest_needs() {
+    let mut log = Recorded::start().await;
+    let secret = put("/registry/secrets/a/db", "k8s:enc:aescbc:v1:absent:0123456789abcdef", 0);
+    log.write([config_map("a/settings"), secret]).await;
+    log.write([gone("configmaps/a/settings"), gone("secrets/a/db")]).await;
+    for (manager, remark) in [
+        ("holdfast-undelete", "(undelete not finished: 1 of 2 back)"),
+        ("kubectl", "(1 of 2 exist again)"),
+    ] {
+        let fields = json!({"metadata": {"uid": "new", "managedFields": [{"manager": manager}]}});
+        log.write([object("configmaps/a/settings", "ConfigMap", fields)]).await;
+        let listed = on_vault(&log.site, "kube deleted").await.out;
+        assert_has(&listed, &[remark, "(needs --encryption-config)"]);
+    }
+}
+
 /// One life of a namespace, in revisions.
 struct Life {
     name: String,

@@ -169,14 +169,48 @@ async fn a_key_that_was_deleted_again_on_purpose_stays_deleted() {
     log.write([put("/k/a", "2", 0)]).await;
     log.write([delete("/k/a")]).await;
     write(&log.client, [put("/k/b", "2", 0)]).await;
-    let revision = write(&log.client, [delete("/k/b")]).await;
+    write(&log.client, [delete("/k/b")]).await;
     let Recorded { etcd, site, client, .. } = log;
     let (scene, line) = (Scene { etcd, client, site }, format!("{line} --wait 0s"));
     let listed = ["! /k/a ", "! /k/b ", "+ /k/c\n"];
-    scene.confirmed(&format!("{line} --dry-run")).await.has(0, &listed);
+    scene.confirmed(&format!("{line} --dry-run")).await.has(1, &listed);
 
-    write(&scene.client, [put("other", "", 0)]).await;
+    let mut asking = scene.ask(line.trim().strip_prefix("holdfast revert").unwrap()).await;
+    write(&scene.client, [put("/k/c", "2", 0)]).await;
+    let revision = write(&scene.client, [delete("/k/c")]).await;
+    asking.answer("y");
+    asking.ended().await.has(1, &["0 keys of 1"]);
+    scene.confirmed(&line.replace("/k/", "/typo/").replace("deleted", "prune")).await.has(1, &[]);
+
     scene.compact().await;
     scene.confirmed(&line).await.has(1, &["created and deleted again", "--accept-partial"]);
-    assert_eq!(scene.revision().await, revision + 1);
+    assert_eq!(scene.revision().await, revision);
+}
+
+#[tokio::test]
+async fn a_folder_that_was_overwritten_in_a_gap_is_repaired_from_the_console() {
+    let mut log = Recorded::start().await;
+    let keys = |value| ["/f/1", "/f/2"].map(|key| put(key, value, 0));
+    log.write(keys("old")).await;
+    log.write(keys("good")).await;
+    write(&log.client, keys("bad")).await;
+    log.make_gap().await;
+    let Recorded { etcd, site, client, .. } = log;
+    let console = Console::logged_in(site.command(&site.on_vault(&["console"]))).await;
+    let view = format!("{}browse", console.first_cluster().await);
+    let page = async |query: &str| console.get(&format!("{view}{query}")).await.1;
+    let reverts = |page: &str| {
+        Vec::from_iter(commands(page).into_iter().filter(|line| line.contains(" revert ")))
+    };
+    // A page offers no command for another change than it shows.
+    let created = reverts(&page("?key=/f/1&from=@2&at=@3").await);
+    assert!(created[0].contains("--prune --revision 2 --through 3"), "{created:?}");
+    assert_eq!(reverts(&page("?key=/f/1&from=now&at=@3").await), [""; 0]);
+    let folder = page("?prefix=/f/&further=1").await;
+    assert_eq!(reverts(&folder), [""; 0]);
+
+    let gap = links(&folder).into_iter().find(|link| link.contains("from=")).unwrap();
+    let (line, scene) = (reverts(&page(&gap).await).remove(0), Scene { etcd, client, site });
+    scene.confirmed(&line).await.has(0, &["2 keys of 2"]);
+    assert!(scene.keys("/f/").await.values().all(|(value, _)| value == b"good"));
 }

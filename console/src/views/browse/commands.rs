@@ -5,8 +5,10 @@ use holdfast_kube::layout::{CLAIMS, Place, VOLUMES};
 use holdfast_restore::browse::KeyRange;
 use holdfast_restore::objects::deleted::{kube_command, naming, undelete_command};
 use holdfast_restore::objects::edits;
+use holdfast_restore::past::Past;
 use holdfast_restore::plan::{shell_line, shell_word};
-use holdfast_restore::revert::{Extent, Scope};
+use holdfast_restore::revert::{Extent, Scope, can_end_at};
+use holdfast_vault::proto::CatalogueEntry;
 
 use crate::cluster::Request;
 use crate::point::Point;
@@ -27,7 +29,8 @@ pub(super) struct State {
 /// The writes after a state and through a revision.
 pub(super) struct Event {
     pub(super) before: State,
-    pub(super) through: i64,
+    /// `None`: all writes, since two histories have the number of the newest revision.
+    pub(super) through: Option<i64>,
     pub(super) extent: Extent,
     /// What it is, as in "This undoes …".
     pub(super) name: String,
@@ -63,33 +66,38 @@ impl State {
 }
 
 impl Event {
-    /// The changes between the two states of a page, or since the one that was chosen. `end` is
-    /// the vault's newest revision.
-    pub(super) fn of_page(from: Option<&Point>, at: &Point, end: i64) -> Option<Event> {
-        let (before, through, name) = match from {
-            Some(from) => (from, at.revision, format!("the changes since {}", from.label())),
-            None => (at, end, format!("all changes since {}", at.label())),
+    /// The changes between the two states of a page, or since the one that was chosen.
+    pub(super) fn of_page(past: &Past<'_>, from: Option<&Point>, at: &Point) -> Option<Event> {
+        let (before, next) = match from {
+            Some(from) => (from, past.mark_after(&at.selected)),
+            None => (at, past.end()),
         };
-        let before = State::of(before);
-        (before.revision < through).then_some(Event {
-            before,
-            through,
-            extent: Extent::Changed,
-            name,
-        })
+        let (first, last) = (past.mark_after(&before.selected), next.revision - 1);
+        let reaches_end = from.is_none() || at.is_now;
+        let through =
+            match first.history == next.history || can_end_at(past, &before.selected, last) {
+                true => Some(last),
+                false if reaches_end => None,
+                false => return None,
+            };
+        let name = match reaches_end {
+            true => format!("all changes since {}", before.label()),
+            false => format!("the changes from {} to {}", before.label(), at.label()),
+        };
+        let (before, extent) = (State::of(before), Extent::Changed);
+        (first < next).then_some(Event { before, through, extent, name })
     }
 
     /// The command for plain keys. `None`: a revert reads no file, or cannot name them.
     pub(super) fn of_keys(self, request: &Request<'_>, range: KeyRange) -> Option<Command> {
         let flags = [self.before.history_flags(), request.opened.flags.clone()].concat();
-        let scope = Scope { range, extent: self.extent, through: Some(self.through) };
+        let scope = Scope { range, extent: self.extent, through: self.through };
         let line = request.line.and(scope.command(self.before.revision, &flags))?;
         let deletes =
             if self.extent == Extent::All { ", and deletes what that has made" } else { "" };
-        let purpose = format!(
-            "This undoes {}{deletes}. It skips a key that was written later, and asks first.",
-            self.name
-        );
+        let skips =
+            if self.through.is_some() { "skips a key that was written later, and " } else { "" };
+        let purpose = format!("This undoes {}{deletes}. It {skips}asks first.", self.name);
         Some(Command { purpose, line })
     }
 
@@ -104,7 +112,7 @@ impl Event {
             _ if [CLAIMS, VOLUMES].contains(&&*place.folder) => return None,
             _ => {
                 let flags = [before.history_flags(), flags].concat();
-                edits::command(place, (before.revision, Some(self.through)), &flags)
+                edits::command(place, (before.revision, self.through), &flags)
             }
         };
         Some(Command { purpose: format!("This undoes {}. It asks first.", self.name), line })
@@ -124,16 +132,22 @@ pub(super) fn printing(
     let command = |what: &str, line| Command { purpose: format!("This prints {what}."), line };
     let place = request.console.settings.layout.place(key);
     let words = |words: &[&str]| Vec::from_iter(words.iter().map(|word| (*word).to_owned()));
+    // `kube diff` takes a revision to be of the newest history.
+    let catalogue = request.chain().catalogue();
+    let lineage = |entry: Option<&CatalogueEntry>| entry.map(|entry| entry.lineage_id.clone());
+    let is_newest =
+        |state: State| lineage(catalogue.get(state.snapshot)) == lineage(catalogue.latest());
     match (place.as_ref().map(|place| naming(&[place])), sides) {
-        (Some(name), [Some(old), Some(new)]) => {
+        (Some(name), [Some(old), Some(new)]) if is_newest(old) && is_newest(new) => {
             let moments = Vec::from([old, new].map(|state| format!("@{}", state.revision)));
             let all = [moments, name, words(&["--show-secrets"]), kube_flags(request)];
             vec![command("the difference with all values", kube_command("diff", &all.concat()))]
         }
-        (Some(name), [Some(state), None] | [None, Some(state)]) => {
-            let all = [name, words(&["-o", "yaml"]), state.flags(), kube_flags(request)];
-            vec![command("the whole object", kube_command("get", &all.concat()))]
-        }
+        (Some(name), _) => Vec::from_iter(sides.into_iter().flatten().map(|state| {
+            let all = [name.clone(), words(&["-o", "yaml"]), state.flags(), kube_flags(request)];
+            let what = format!("the whole object at revision {}", state.revision);
+            command(&what, kube_command("get", &all.concat()))
+        })),
         _ if key.contains(&0) => Vec::new(),
         _ => Vec::from_iter(sides.into_iter().flatten().map(|state| {
             let flags = shell_line(&[state.flags(), request.opened.flags.clone()].concat());

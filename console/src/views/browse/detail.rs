@@ -5,9 +5,9 @@
 
 use askama::Template;
 use holdfast_kube::print::title;
-use holdfast_kube::secrecy::Secrecy;
 use holdfast_restore::browse::{KeyHistory, KeyRange, Keys};
 use holdfast_restore::objects::history::StepKind;
+use holdfast_restore::past::Past;
 use holdfast_restore::point::Points;
 use holdfast_restore::revert::Extent;
 use holdfast_restore::text::{self, printable};
@@ -58,11 +58,10 @@ impl Detail {
     ) -> anyhow::Result<Detail> {
         let (chain, query, reader) = (request.chain(), request.query, &request.reader());
         let (sensitive, points) = futures::join!(request.sensitive_prefixes(), Points::find(chain));
-        let (allowed, restorable) = (&request.console.settings.shown_prefixes, points?.restorable);
-        let secrecy = Secrecy { layout: reader.layout.clone(), prefixes: sensitive? };
-        let mask = Mask { reader, allowed, secrecy };
+        let (allowed, points) = (&request.console.settings.shown_prefixes[..], points?);
+        let mask = Mask::new((chain, &at.selected), (reader, allowed), sensitive?, key).await;
         let mut changes =
-            KeyHistory::new(chain, &restorable, Keys::Exact(key.into())).with_values();
+            KeyHistory::new(chain, &points.restorable, Keys::Exact(key.into())).with_values();
         let page = HistoryPage {
             first: query.text("older"),
             opened: query.text("change"),
@@ -89,8 +88,8 @@ impl Detail {
         } else {
             let states = (from.map(|from| &from.selected), &at.selected);
             let value = mask.read(chain, key, states).await?;
-            let end = restorable.newest.as_ref().map_or(0, |span| span.end().revision);
-            Shown::of_states(request, &mut history, (from, at, end), value)
+            let past = Past::new(chain, &points, None);
+            Shown::of_states(request, &mut history, (&past, from, at), value)
         };
         let Shown { caption, value, sides, event } = shown;
         let place = reader.layout.place(key);
@@ -118,6 +117,10 @@ impl Detail {
         })
     }
 
+    fn has_lease(&self) -> bool {
+        !self.is_object && self.history.changes.iter().any(|change| change.has_lease)
+    }
+
     /// The link to this key with another value of a parameter of its history.
     fn with(&self, name: &str, value: &str) -> Query {
         self.query.clone().with("change", "").with(name, value)
@@ -137,30 +140,42 @@ impl Shown {
         }
     }
 
-    /// The key in the states of the page. `end` is the vault's newest revision.
+    /// The key in the states of the page.
     fn of_states(
         request: &Request<'_>,
         history: &mut History,
-        (from, at, end): (Option<&Point>, &Point, i64),
+        (past, from, at): (&Past<'_>, Option<&Point>, &Point),
         value: Option<Masked>,
     ) -> Shown {
         let (moment, mut sides) = (at.label(), [from.map(State::of), Some(State::of(at))]);
         let last = history.changes.first().filter(|_| request.query.bytes("older").is_none());
-        let key = request.query.bytes("key").unwrap_or_default();
-        let is_object = request.console.settings.layout.parts(key).is_some();
         let is_gone = last.is_some_and(|last| last.is_of_deletion);
-        let mut event = match Event::of_page(from, at, end) {
-            Some(event) if last.is_some_and(|last| last.revision <= event.before.revision) => None,
-            Some(event) if is_gone && is_object => {
-                Some(Event { extent: Extent::Deleted, name: "its deletion".to_owned(), ..event })
-            }
-            event => event,
+        let mut event = if from.is_none() && at.is_now {
+            last.and(event_of(request, &history.changes, "its last change"))
+        } else {
+            let is_changed = match (from, last) {
+                (Some(_), _) => value.as_ref().is_some_and(|diff| !diff.is_unchanged()),
+                (None, Some(last)) if !at.selected.is_from_earlier_history(past.chain) => {
+                    last.revision > at.revision && (value.is_some() || !is_gone)
+                }
+                (None, _) => value.is_some(),
+            };
+            let existed =
+                value.as_ref().is_some_and(|it| it.has_sides[usize::from(from.is_none())]);
+            let key = request.query.bytes("key").unwrap_or_default();
+            let is_object = request.console.settings.layout.parts(key).is_some();
+            Event::of_page(past, from, at).filter(|_| is_changed).map(|event| match existed {
+                false => Event { extent: Extent::All, ..event },
+                true if is_gone && is_object => {
+                    let name = format!(
+                        "its deletion, and all changes since {}",
+                        from.unwrap_or(at).label()
+                    );
+                    Event { extent: Extent::Deleted, name, ..event }
+                }
+                true => event,
+            })
         };
-        let existed =
-            value.as_ref().is_some_and(|value| value.has_sides[usize::from(from.is_none())]);
-        if event.is_none() || !existed {
-            event = last.and(event_of(request, &history.changes, "its last change"));
-        }
         let (caption, value) = match (value, from, history.newest.take()) {
             (Some(diff), Some(from), _) => {
                 (format!("From {} (-) to {moment} (+)", from.label()), Some(diff))
@@ -172,8 +187,12 @@ impl Shown {
                 // No write shows its deletion.
                 if let Some(before) = sides[1].filter(|_| !is_later && !is_gone) {
                     let name = "its deletion".to_owned();
-                    event =
-                        Some(Event { before, through: at.revision, extent: Extent::Deleted, name });
+                    event = Some(Event {
+                        before,
+                        through: Some(at.revision),
+                        extent: Extent::Deleted,
+                        name,
+                    });
                 }
                 let caption = format!(
                     "It does not exist at {moment}. This is {} version, of revision {}.",
@@ -190,12 +209,12 @@ impl Shown {
 
 /// The first of `changes`, which are newest first. The deletion of an object can take several.
 fn event_of(request: &Request<'_>, changes: &[Change], name: &str) -> Option<Event> {
-    let last = changes.first()?;
+    let last = changes.first().filter(|last| !last.has_lease)?;
     let ends = |change: &&Change| change.is_of_deletion && change.lineage == last.lineage;
     let first = changes.iter().take_while(ends).last().unwrap_or(last);
     Some(Event {
         before: State::in_lineage(request, &last.lineage, first.before?)?,
-        through: last.after,
+        through: Some(last.after),
         extent: match last.kind {
             _ if last.is_of_deletion => Extent::Deleted,
             StepKind::Create => Extent::All,

@@ -1,15 +1,19 @@
 //! The opened folder of plain keys: its history, and the command that undoes a change.
 //!
 //! A deployment writes many keys one after the other. So one change of a folder is a series of
-//! writes without a pause, in which no key is written twice.
+//! writes without a pause, in which no key is written twice. Where the vault has no
+//! writes, the history links to the comparison of the states around that time.
 
+use std::cmp::Reverse;
 use std::collections::HashSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use askama::Template;
-use holdfast_kube::deletions::{Mark, Pause};
-use holdfast_restore::browse::{BrowseError, KeyChange, KeyHistory, KeyRange, Keys, is_kubernetes};
+use holdfast_kube::deletions::{Break, GoneIn, Mark, Pause};
+use holdfast_restore::browse::{BrowseError, KeyChange, KeyHistory, KeyRange, Keys};
+use holdfast_restore::past::Past;
 use holdfast_restore::point::Points;
 use holdfast_restore::revert::Extent;
 use holdfast_restore::text::{self, printable};
@@ -19,6 +23,7 @@ use super::commands::{Command, Event, State};
 use super::keeping;
 use crate::cluster::Request;
 use crate::mask::change_id;
+use crate::page::Link;
 use crate::point::Point;
 use crate::query::Query;
 
@@ -48,8 +53,18 @@ pub(super) struct Folder {
     older: Option<String>,
     /// Whether the time ran out before the page was full.
     is_cut: bool,
+    /// The changes and the breaks between them, newest first.
+    entries: Vec<Entry>,
     /// What the history may lack.
     gaps: Vec<String>,
+}
+
+/// A line of the history.
+struct Entry {
+    /// Its last write.
+    last: Mark,
+    link: Link,
+    detail: String,
 }
 
 /// One change of a folder.
@@ -66,8 +81,8 @@ struct Series {
 }
 
 /// Makes changes of writes that come newest first.
-#[derive(Default)]
-struct Grouping {
+struct Grouping<'a> {
+    past: &'a Past<'a>,
     changes: Vec<Series>,
     /// Those of the oldest change so far.
     keys: HashSet<Vec<u8>>,
@@ -76,61 +91,62 @@ struct Grouping {
 }
 
 impl Folder {
-    /// `None`: it is no folder of plain keys.
+    /// `None`: objects may lie in it, which no revert writes.
     pub(super) async fn read(
         request: &Request<'_>,
-        from: Option<&Point>,
-        at: &Point,
+        (from, at): (Option<&Point>, &Point),
+        has_objects: bool,
     ) -> anyhow::Result<Option<Folder>> {
-        let (chain, query, layout) =
-            (request.chain(), request.query, &request.console.settings.layout);
-        let holds_objects = |prefix: &[u8]| {
-            is_kubernetes(prefix, &[])
-                || layout.prefixes().iter().any(|own| prefix.starts_with(own.as_bytes()))
-        };
-        let Some(prefix) = query.bytes("prefix").filter(|prefix| !holds_objects(prefix)) else {
+        let (chain, query) = (request.chain(), request.query);
+        let prefix = query.bytes("prefix").unwrap_or_default();
+        let mut own = request.console.settings.layout.prefixes().iter().map(String::as_bytes);
+        if own.any(|own| prefix.starts_with(own) || has_objects && own.starts_with(prefix)) {
             return Ok(None);
-        };
-        let range = KeyRange { key: prefix.to_vec(), is_prefix: true };
-        let (restorable, own) = (Points::find(chain).await?.restorable, range.clone());
+        }
+        let (points, range) =
+            (Points::find(chain).await?, KeyRange { key: prefix.to_vec(), is_prefix: true });
+        let (past, own) = (Past::new(chain, &points, None), range.clone());
         let filter = move |key: &[u8]| if own.contains(key) { Writes::All } else { Writes::None };
         let keys = Keys::Chosen(Arc::new(filter));
-        let mut history = KeyHistory::new(chain, &restorable, keys).with_limit(MAX_KEYS);
-        let is_asked =
-            ["further", "older", "change"].iter().any(|name| query.bytes(name).is_some());
-        let (mut grouping, limit) =
-            (Grouping::default(), if is_asked { Duration::MAX } else { TIMEOUT });
-        let read =
-            tokio::time::timeout(limit, grouping.read(&mut history, query.text("older"))).await;
-        let error =
-            read.as_ref().ok().and_then(|read| read.as_ref().err()).map(ToString::to_string);
-        let obstacles = history.obstacles().iter().chain(&error);
-        let gaps = obstacles.map(|reason| format!("Changes may be missing: {reason}"));
+        let mut history = KeyHistory::new(chain, &points.restorable, keys).with_limit(MAX_KEYS);
+        let is_asked = ["further", "older", "change"].iter().any(|it| query.bytes(it).is_some());
+        let (changes, keys, pending) = Default::default();
+        let mut grouping = Grouping { past: &past, changes, keys, pending };
+        let read = grouping.read(&mut history, query.text("older"));
+        let read = tokio::time::timeout(if is_asked { Duration::MAX } else { TIMEOUT }, read).await;
+        let (is_cut, error) = (read.is_err(), read.ok().and_then(Result::err));
+        let obstacles = history.obstacles().iter().cloned().chain(error.map(|it| it.to_string()));
         grouping.end_revision();
         let mut changes = grouping.changes;
-        let older = changes.get(MAX_CHANGES).map(|next| next.id.clone());
-        changes.truncate(MAX_CHANGES);
+        let next = changes.split_off(MAX_CHANGES.min(changes.len())).into_iter().next();
 
-        let end = restorable.newest.as_ref().map_or(0, |span| span.end().revision);
-        let has_moment = from.is_some() || query.bytes("at").is_some();
+        let newest = changes.first().filter(|_| query.bytes("older").is_some());
+        let period = next.as_ref().map_or(Mark::default(), |next| next.last)
+            ..newest.map_or(past.end(), |newest| newest.last);
+        let mut entries = breaks(query, &past, &period);
         let chosen = changes.iter().position(|change| change.id == query.text("change"));
-        let of_page = Event::of_page(from, at, end).filter(|_| has_moment && chosen.is_none());
-        let opened = chosen.or((of_page.is_none() && !changes.is_empty()).then_some(0));
-        let event = of_page.or_else(|| changes[opened?].event(request));
+        let has_moment = from.is_some() || !at.is_now;
+        // The accident may lie in a newer break, and a restore has taken back some older changes.
+        let is_last = |change: &Series| entries.iter().all(|gap| gap.last < change.last);
+        let opened = chosen.or((!has_moment && changes.first().is_some_and(is_last)).then_some(0));
+        let event = match opened {
+            Some(opened) => changes[opened].event(request),
+            None => Event::of_page(&past, from, at).filter(|_| has_moment),
+        };
+        let own = changes.iter().enumerate();
+        entries.extend(own.map(|(at, change)| change.entry(query, &past, opened == Some(at))));
+        entries.sort_by_key(|entry| Reverse(entry.last));
         Ok(Some(Folder {
             query: query.clone(),
-            title: printable(prefix).into_owned(),
+            title: if prefix.is_empty() { "All keys".into() } else { printable(prefix).into() },
             undo: event.and_then(|event| event.of_keys(request, range)),
-            gaps: history.gap_note().into_iter().chain(gaps).collect(),
-            is_cut: read.is_err(),
+            gaps: obstacles.map(|reason| format!("Changes may be missing: {reason}")).collect(),
+            older: next.map(|next| next.id),
+            is_cut,
             changes,
+            entries,
             opened,
-            older,
         }))
-    }
-
-    fn is_opened(&self, change: &Series) -> bool {
-        self.opened.is_some_and(|at| self.changes[at].id == change.id)
     }
 
     /// The link to this folder with another value of a parameter of its history.
@@ -150,7 +166,35 @@ impl Folder {
     }
 }
 
-impl Grouping {
+/// The newest gaps in the log and restores of the cluster in a period.
+fn breaks(query: &Query, past: &Past<'_>, period: &Range<Mark>) -> Vec<Entry> {
+    let entry = |gap: &Break| {
+        let before =
+            State { snapshot: past.snapshot_of(gap.from)?, revision: gap.from.revision - 1 };
+        let after =
+            State { snapshot: past.snapshot_of(gap.resumes)?, revision: gap.end().revision };
+        let query = keeping(query, &["raw", "prefix"]).with("changed", "1");
+        let text = match gap.cause() {
+            GoneIn::Gap => "▲ Not in the log: compare",
+            GoneIn::Restore => "▲ The cluster was restored: compare",
+        };
+        let href = query.with("from", before.word()).with("at", after.word()).to_string();
+        Some(Entry {
+            last: gap.end(),
+            link: Link { text: text.to_owned(), href, is_current: false },
+            detail: format!(
+                "until {} · revision {} to {}",
+                text::time(gap.resumes.served.until_ms),
+                before.revision,
+                after.revision
+            ),
+        })
+    };
+    let inside = past.breaks.all.iter().rev().filter(|gap| period.contains(&gap.resumes));
+    inside.take(MAX_CHANGES).filter_map(entry).collect()
+}
+
+impl Grouping<'_> {
     /// Reads from the write with the id `first`, or from the newest, until a page is full.
     async fn read(&mut self, history: &mut KeyHistory<'_>, first: &str) -> Result<(), BrowseError> {
         let mut has_begun = first.is_empty();
@@ -159,11 +203,18 @@ impl Grouping {
         {
             has_begun |= change_id(&write) == first;
             // No revert writes a key with a lease, and their clients write all the time.
-            if has_begun && write.entry.lease == 0 {
+            // Nor can it undo a write without the state before it.
+            let (mark, breaks) = (self.mark(&write), &self.past.breaks);
+            let follows = mark > breaks.first && breaks.with_state_before(mark) == mark;
+            if has_begun && write.entry.lease == 0 && follows {
                 self.add(write);
             }
         }
         Ok(())
+    }
+
+    fn mark(&self, write: &KeyChange) -> Mark {
+        Mark::new(self.past.history_of(&write.lineage), write.entry.mod_revision, write.time_ms)
     }
 
     fn add(&mut self, write: KeyChange) {
@@ -176,9 +227,9 @@ impl Grouping {
     fn end_revision(&mut self) {
         let writes = std::mem::take(&mut self.pending);
         let Some(one @ KeyChange { lineage, .. }) = writes.first() else { return };
-        let (id, mark) = (change_id(one), Mark::new(0, one.entry.mod_revision, one.time_ms));
+        let (id, mark) = (change_id(one), self.mark(one));
         let joins = self.changes.last().is_some_and(|later| {
-            later.lineage == *lineage
+            self.past.breaks.stretch(later.first) == self.past.breaks.stretch(mark)
                 && later.first.time_ms.is_some() == mark.time_ms.is_some()
                 && Pause::ENTRY.joins(mark, later.first)
                 && self.keys.len() < MAX_KEYS
@@ -229,10 +280,23 @@ impl Series {
         }
     }
 
+    fn entry(&self, query: &Query, past: &Past<'_>, is_current: bool) -> Entry {
+        let time =
+            self.first.time_ms.map(|ms| format!("{} · ", text::time(ms))).unwrap_or_default();
+        let is_earlier = self.last.history < past.end().history;
+        let history = if is_earlier { ", before the cluster was restored" } else { "" };
+        let href = query.clone().with("change", &self.id).to_string();
+        Entry {
+            last: self.last,
+            link: Link { text: self.summary(), href, is_current },
+            detail: format!("{time}{}{history}", self.revisions()),
+        }
+    }
+
     fn event(&self, request: &Request<'_>) -> Option<Event> {
         Some(Event {
             before: State::in_lineage(request, &self.lineage, self.first.revision - 1)?,
-            through: self.last.revision,
+            through: Some(self.last.revision),
             extent: match self.counts {
                 counts if counts[DELETED] == self.count() => Extent::Deleted,
                 counts if counts[ADDED] > 0 => Extent::All,

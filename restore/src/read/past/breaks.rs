@@ -113,12 +113,7 @@ impl Past<'_> {
     /// state after its break.
     pub(crate) fn end_of(&self, trace: &Trace) -> Mark {
         let gap = self.breaks.all.get(self.breaks.stretch(trace.began));
-        let end = gap.filter(|_| trace.unseen.is_some()).map(|gap| {
-            // After a restore that kept the revision, etcd's history reaches back before the break.
-            let is_later = gap.resumes.revision >= gap.from.revision;
-            if is_later { gap.resumes } else { Mark { revision: gap.snapshot, ..gap.resumes } }
-        });
-        end.map_or(trace.ended, |end| end.max(trace.ended))
+        gap.filter(|_| trace.unseen.is_some()).map_or(trace.ended, |gap| gap.end().max(trace.ended))
     }
 
     /// One warning for all the chosen breaks; `None` if none is chosen.
