@@ -168,7 +168,9 @@ proptest! {
             let secret = if is_number { json!(pin) } else { json!(format!("p{pin}")) };
             let named = json!({format!("token-{pin}"): true});
             let metadata = json!({"annotations": {"a": secret}, "labels": {"b": secret}});
-            let fields = json!({"metadata": metadata, "spec": filled(&document, &secret), "users": named, "status": {"keys": {format!("sk-{}", "abcdefgh".repeat(pin as usize % 5)): 1}}});
+            let keys = json!({format!("sk-{}", "abcdefgh".repeat(pin as usize % 5)): 1});
+            let fields = json!({"metadata": metadata, "spec": filled(&document, &secret),
+                "users": named, "status": {"keys": keys}});
             entry(WIDGET, &of_kind("Widget", fields))
         };
         let [one, other] = [(1234, 5678), (4321, 8765)]

@@ -27,8 +27,8 @@ pub fn page_of_aged_period(audit: &AgedAudit) -> String {
         out.add("<h2>Recovery times</h2>\n<figure>", &[]);
         pictures::recovery_times(&mut out, &audit.drills, None, pictures::WIDTH);
         let caption = "<figcaption>From an empty directory to the first read from the restored \
-            etcd. A triangle is a drill that passed in part. A cross is one that failed; it lies at \
-            0 if no server answered.\
+            etcd. A triangle is a drill that passed in part. A cross is one that failed; it lies \
+            at 0 if no server answered.\
             </figcaption></figure>\n<h2>All drills</h2>\n";
         out.add(caption, &[]);
         drill_table(&mut out, &audit.aged_drills());
