@@ -119,13 +119,19 @@ fn planted(secret: &str, ways: &[u8]) -> Vec<KeyEntry> {
     entries
 }
 
+/// Texts that do not read as the name of a credential, for which more is hidden.
+fn secrets(pattern: &'static str) -> impl Strategy<Value = String> {
+    let is_name = |text: &str| names::names_credential(text) || names::names_environment(text);
+    pattern.prop_filter("a name", move |text| !is_name(text))
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     /// This rules out the secret in any encoding, and also its length and its hash.
     #[test]
     fn what_is_shown_does_not_depend_on_the_secrets(
-        secrets in ["a[ -~é]{8,40}", "b[ -~é]{8,40}", "c[a-z]{8,40}", "d[a-z]{8,40}"],
+        secrets in ["a[ -~é]{8,40}", "b[ -~é]{8,40}", "c[a-z]{8,40}", "d[a-z]{8,40}"].map(secrets),
         ways in proptest::collection::vec(0u8..5, 0..4),
     ) {
         let [a, b, c, d] = secrets.map(|secret| planted(&secret, &ways));
