@@ -21,8 +21,9 @@
 #   make soak    the revision log at 500 writes a second while agents, store and etcd fail; 30 minutes, or SOAK_SECONDS
 #   make revert  `holdfast revert` of 100,000 keys, with time and memory, and 200 rounds against a model; SEED
 #   make lifecycle   300 seeded sequences of what operators do, compared with a model; SEQUENCES, SEED, or SEED and STEPS
-#   make salvage     500 seeded power cuts and 24 kinds of damage on etcd 3.4 to 3.7, beside `bbolt surgery`, and 500 histories with two faults; CUTS, HISTORIES, SEED
+#   make salvage     500 seeded power cuts and 24 kinds of damage on etcd 3.4 to 3.7, beside `bbolt surgery`, and twice 500 histories with two faults, once with refused requests; CUTS, HISTORIES, SEED
 #   make appliance   `holdfast run`: 100,000 simulated schedules, then real members with `kill -9` at each step; SCHEDULES
+#   make members     36 seeded clusters behind balancers and proxies, and each command against servers that stay silent; CLUSTERS, SEED
 #   make races   100,000 seeded schedules of the vault's races
 #   make differ  1,000 seeded sequences of calls on our server, in mixed clusters and on upstream's; SEQUENCES and SEED
 #   make upgrade     members and agents beside those of the release FROM (d02cac12), which is built from git
@@ -41,7 +42,7 @@ TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 
 .PHONY: demo check peers packages lint test kills check-kube races differ fuzz bench conformance \
 	robustness format monitoring runbooks installing deb image development-binary faults soak check-all test-upstream \
-	lifecycle upgrade recovery reference revert salvage appliance one release check-release
+	lifecycle upgrade recovery reference revert salvage appliance members one release check-release
 
 # Naming the workspace and a test chooses the features of `make test`, so that nothing is compiled twice.
 BUILD := $(CARGO) build --workspace --locked --test tidy --bin holdfast
@@ -140,6 +141,11 @@ runbooks: packages development-binary
 	tests/peers/build.sh etcd-3.6 versitygw
 	HOLDFAST_BIN=$(TARGET)/debug/holdfast tests/runbooks.py
 
+members: packages development-binary
+	tests/peers/build.sh etcd-3.6 etcd-3.5
+	HOLDFAST_BIN=$(TARGET)/debug/holdfast tests/members.py --seed $(or $(SEED),0) --count $(or $(CLUSTERS),36)
+	HOLDFAST_BIN=$(TARGET)/debug/holdfast tests/silence.py
+
 recovery: packages deb
 	tests/peers/build.sh etcd-3.6 etcd-3.5 versitygw helm
 	HOLDFAST_BIN=$$(ls -t $(TARGET)/packages/holdfast_*.deb | head -n 1) tests/recovery.py $(T)
@@ -178,6 +184,8 @@ salvage:
 	tests/peers/build.sh
 	$(CARGO) build --release --locked -p holdfast
 	HOLDFAST_BIN=$(TARGET)/release/holdfast tests/salvage.py --peers --cuts $(or $(CUTS),500) \
+		--histories $(or $(HISTORIES),500) --seed $(or $(SEED),1)
+	HOLDFAST_BIN=$(TARGET)/release/holdfast tests/salvage.py --cuts 0 --refusals \
 		--histories $(or $(HISTORIES),500) --seed $(or $(SEED),1)
 
 appliance: development-binary

@@ -226,6 +226,7 @@ def main():
     parser.add_argument("--cuts", type=int, default=500, help="0 also leaves out the kinds of damage")
     parser.add_argument("--histories", type=int, default=0, help="how many histories with a second act")
     parser.add_argument("--history", type=int, nargs="+", help="run only the histories with these numbers")
+    parser.add_argument("--refusals", action="store_true", help="histories in which etcd refuses many requests")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--versions", nargs="+", default=["3.4", "3.5", "3.6", "3.7"])
     parser.add_argument("--periods", type=int, default=4, help="compactions in the recorded part of a history")

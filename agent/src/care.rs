@@ -86,7 +86,7 @@ impl Doctor {
     #[holdfast_vault::boxed(?Send)]
     async fn examine(&mut self, is_agent: bool, hashes: bool, mut known: Vec<Finding>) -> Report {
         let cluster = self.inspector.inspect(hashes).await;
-        self.silence = cluster.as_ref().err().cloned();
+        self.silence = cluster.as_ref().err().map(|why| why.reason().to_owned());
         let certificates = self.inspector.certificates().await;
         let now_ms = SystemClock.now_ms();
         for certificate in certificates {
@@ -95,6 +95,6 @@ impl Doctor {
                 None => self.memory.end(Kind::Certificate, &certificate.place),
             }
         }
-        self.memory.diagnose(cluster.as_ref().map_err(String::as_str), known, is_agent, now_ms)
+        self.memory.diagnose(cluster.as_ref(), known, is_agent, now_ms)
     }
 }

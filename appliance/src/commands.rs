@@ -109,6 +109,7 @@ pub async fn ask<T: DeserializeOwned>(directory: &Path, request: &Request) -> an
                 directory.join(MEMBER_SOCKET).display()
             )
         }
+        Err(silent @ AskError::Silent(..)) => bail!(silent),
         _ => bail!("the member has restarted before it answered; see `holdfast member status`"),
     }
 }

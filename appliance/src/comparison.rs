@@ -51,9 +51,8 @@ pub(crate) async fn is_equal(
 /// Two histories may have changed their users equally often. Only a login shows that.
 async fn has_other_users(context: &Context, own: &Data, other: &MemberState) -> bool {
     let Some(theirs) = other.data().filter(|_| own.auth_revision > Some(1)) else { return false };
-    let own_urls = context.status.get().state.client_urls;
-    let pair = [(own.member_id, &own_urls[..]), (theirs.member_id, &other.client_urls[..])];
-    let are_same = have_same_users(&context.settings.agent.etcd, pair).await;
+    let pair = [context.status.get().state.entry(own), other.entry(theirs)];
+    let are_same = have_same_users(&context.settings.agent.etcd, pair.each_ref()).await;
     if let Err(reason) = &are_same {
         tracing::warn!(reason, "The users are compared only by their revision.");
     }

@@ -108,7 +108,9 @@ pub(crate) fn decide(view: &View) -> Step {
         return Step::Stop;
     }
     if own.disk == Disk::Unknown {
-        return Step::Wait("its files to be opened".to_owned());
+        let is_stopped = own.server == Server::Stopped;
+        let what = if is_stopped { "its files to be opened" } else { "its server to answer" };
+        return Step::Wait(what.to_owned());
     }
     if order.is_some() && view.vault.is_none() {
         return Step::ReadVault;

@@ -103,8 +103,7 @@ async fn compare(
     }
     let config = &context.settings.agent;
     let end = VaultEnd::read(&backups.vault, config.revision_log.is_some()).await?;
-    let address = (data.member_id, &own.client_urls[..]);
-    let is_compared = match end.continuity(&config.etcd, address).await {
+    let is_compared = match end.continuity(&config.etcd, &own.entry(data)).await {
         Ok(Continuity::Differs(reason)) => {
             tracing::error!(reason, "The data does not continue the vault's.");
             return Ok(Some(History::Differs));

@@ -7,7 +7,7 @@ use crate::volume;
 use anyhow::{Context as _, ensure};
 use holdfast_agent::config::EtcdConfig;
 use holdfast_agent::etcd::survey::client_config;
-use holdfast_api::client::{Client, ClientConfig};
+use holdfast_api::client::{Client, ClientConfig, Roster};
 use holdfast_api::etcdserverpb::AlarmRequest;
 use holdfast_restore::grow::join::Join;
 use holdfast_restore::grow::{self, GrowDeadlines, GrowError, GrowEvent, GrowRequest};
@@ -27,8 +27,8 @@ pub(crate) struct Learner {
 
 /// The agent's login, for the other members that serve.
 fn connection(context: &Context, view: &View) -> anyhow::Result<ClientConfig> {
-    let others = view.others_serving();
-    let endpoints = others.flat_map(|(member, _)| member.client_urls.clone()).collect();
+    let others = Roster::new(0, view.others_serving().map(|(it, data)| it.entry(data)).collect());
+    let endpoints = others.members.iter().flat_map(|it| others.urls_of_cluster(it)).collect();
     Ok(client_config(&EtcdConfig { endpoints, ..context.settings.agent.etcd.clone() })?)
 }
 

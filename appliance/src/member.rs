@@ -110,17 +110,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         End::Server(server::End::Failed(cause)) => {
             show_failure(&context, &supervisor, &cause).await
         }
-        End::Server(end) => {
-            let reason = match end {
-                server::End::LostEntries => "its WAL has lost entries",
-                _ => "it was removed from the cluster",
-            };
-            context.status.announce(Phase::Recovering, format!("will not use its data: {reason}"));
-            // `holdfast member leave` gets its answer first.
-            let _turn = context.turn.lock().await;
-            let state = context.status.get().state;
-            context.save(state.retired(state.record.promise.clone()))
-        }
+        End::Server(end) => retire_if_proven(&context, &end).await,
         _ if context.status.get().state.server == Server::Stopped => Ok(()),
         End::Signal | End::Stop(_) => {
             member.stop_server.notify_one();
@@ -137,6 +127,24 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
             Ok(())
         }
     }
+}
+
+/// After the server has ended by itself.
+async fn retire_if_proven(context: &Context, end: &server::End) -> anyhow::Result<()> {
+    // `holdfast member leave` gets its answer first.
+    let _turn = context.turn.lock().await;
+    let state = context.status.get().state;
+    let reason = match end {
+        server::End::LostEntries => "its WAL has lost entries",
+        _ if state.record.has_left => "it has left the cluster",
+        // After the restart, only a quorum's member list shows a removal.
+        _ => {
+            tracing::warn!("The server has ended, as if it had been removed.");
+            return Ok(());
+        }
+    };
+    context.status.announce(Phase::Recovering, format!("will not use its data: {reason}"));
+    context.save(state.retired(state.record.promise.clone()))
 }
 
 /// Keeps the pages and the socket open for a moment, so that a person can see it and answer.

@@ -38,7 +38,8 @@ pub(crate) struct Answer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum End {
     Stopped,
-    Removed,
+    /// It takes itself for removed. Upstream's etcd does so at any 403, also that of a proxy.
+    Rejected,
     /// The leader has told it of entries that it once had, and has lost.
     LostEntries,
     Failed(String),
@@ -59,7 +60,7 @@ pub(crate) async fn serve(
     let ended = supervised::serve(&flags, context.status.clone(), stop).await;
     match (ended, context.status.get().server) {
         (Ok(true), _) => End::Stopped,
-        (Ok(false), _) => End::Removed,
+        (Ok(false), _) => End::Rejected,
         (Err(_), Some(Running::Bundled(member))) if member.has_lost_entries() => End::LostEntries,
         (Err(cause), _) => End::Failed(cause),
     }

@@ -390,6 +390,17 @@ impl MemberState {
         self.configured.get(&self.name).is_some_and(|url| entry.peer_urls.contains(url))
     }
 
+    /// Its entry in the member list of this data.
+    pub(crate) fn entry(&self, data: &Data) -> holdfast_api::etcdserverpb::Member {
+        holdfast_api::etcdserverpb::Member {
+            id: data.member_id,
+            name: self.name.clone(),
+            peer_urls: Vec::from_iter(self.configured.get(&self.name).cloned()),
+            client_urls: self.client_urls.clone(),
+            is_learner: false,
+        }
+    }
+
     /// Whether its flags name that member, with its URL.
     pub(crate) fn names(&self, other: &MemberState) -> bool {
         self.configured.get(&other.name) == other.configured.get(&other.name)

@@ -18,8 +18,8 @@ mod steps;
 
 use std::time::Duration;
 
-use holdfast_api::client::{Client, ClientConfig, ClientError};
-use holdfast_api::etcdserverpb::{Member, MemberListRequest};
+use holdfast_api::client::{Client, ClientConfig, ClientError, Roster};
+use holdfast_api::etcdserverpb::Member;
 use holdfast_policies::duration;
 use holdfast_policies::outcome::{Caveat, Kind, Noted, Permit};
 use tokio::time::Instant;
@@ -265,6 +265,5 @@ pub(crate) async fn members(client: &Client) -> Result<Vec<Member>, ClientError>
     if let Some(error) = client.serving().await.err().filter(ClientError::is_temporary) {
         return Err(error);
     }
-    let answer = client.cluster().member_list(MemberListRequest { linearizable: true }).await;
-    Ok(client.check("MemberList", answer)?.members)
+    Ok(Roster::ask(client.any(), true).await?.members)
 }

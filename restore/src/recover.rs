@@ -25,7 +25,6 @@ pub use look::{elsewhere, stopped, survey};
 #[doc(hidden)]
 pub use machine::addresses::is_local_url;
 #[doc(hidden)]
-pub use machine::probe::client_urls;
 pub use machine::probe::versions;
 pub use machine::{leader, services};
 

@@ -3,6 +3,7 @@
 //! Flags take precedence over the agent's configuration. Without either, only warnings and errors
 //! are logged.
 
+use super::waits::Watcher;
 use clap::{Args, ValueEnum};
 use holdfast_agent::config::{LogConfig, LogFormat};
 use std::io::IsTerminal;
@@ -13,7 +14,7 @@ use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 type Lines = Box<dyn Layer<Registry> + Send + Sync>;
 
 /// Log level and format.
-#[derive(Clone, Args)]
+#[derive(Clone, Default, Args)]
 #[command(next_help_heading = "Logging")]
 pub(crate) struct LogArguments {
     /// Format of log lines [default: as in the agent's configuration, else text]
@@ -57,10 +58,10 @@ pub(crate) fn start(arguments: &LogArguments, configured: Option<&LogConfig>) {
         let _ = running.reload(lines);
     } else if configured.is_some() {
         let (lines, running) = reload::Layer::new(lines);
-        tracing_subscriber::registry().with(lines).init();
+        tracing_subscriber::registry().with(lines).with(Watcher).init();
         RUNNING.get_or_init(|| running);
     } else {
-        tracing_subscriber::registry().with(lines).init();
+        tracing_subscriber::registry().with(lines).with(Watcher).init();
     }
     if let Some(complaint) = complaint {
         tracing::info!(filter = wanted, %complaint, "invalid log filter; using `info`");

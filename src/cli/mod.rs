@@ -69,6 +69,7 @@ pub(crate) mod tools;
 mod top;
 mod urls;
 mod vault;
+mod waits;
 
 use anyhow::Context;
 use clap::{Parser, Subcommand};

@@ -49,7 +49,10 @@ pub(crate) fn run() -> Option<u8> {
     let console = Console::of_process();
     Some(match name {
         "etcdutl" | UTL => holdfast_ctl::utl(name, &rest, &console),
-        _ => holdfast_ctl::ctl(name, &rest, &console),
+        _ => {
+            super::logging::start(&Default::default(), None);
+            holdfast_ctl::ctl(name, &rest, &console)
+        }
     })
 }
 

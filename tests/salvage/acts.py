@@ -54,6 +54,8 @@ def copy(source, target, parts=("snap", "wal")):
 class Acts:
     """`states[n]` is the state after n of the `requests`, which etcd has acknowledged."""
 
+    can_recover = True  # The machine of `recover` has no login.
+
     def __init__(self, version, folder, seed, holdfast):
         self.version, self.folder, self.holdfast = version, folder, holdfast
         self.random, self.plot = random.Random(f"{seed} writes"), random.Random(f"{seed} plot")
@@ -150,7 +152,7 @@ class Acts:
 
     def save(self, path):
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", 2379, timeout=60)) as link:
-            link.request("POST", "/v3/maintenance/snapshot", "{}")
+            link.request("POST", "/v3/maintenance/snapshot", "{}", {"Authorization": self.etcd.token} if self.etcd.token else {})
             path.write_bytes(b"".join(base64.b64decode(json.loads(line)["result"]["blob"]) for line in link.getresponse()))
         return len(self.requests)
 
@@ -199,12 +201,13 @@ class Acts:
                 self.send(Request("grant", as_field(1, 36000) + as_field(2, lease), number=lease), "lease/grant", TTL=36000, ID=lease)
             elif dice < 0.06 and state.leases:
                 lease = self.random.choice(sorted(state.leases))
-                self.send(Request("revoke", as_field(9, as_field(1, lease)), number=lease), "lease/revoke", ID=lease)
+                request = Request("revoke", as_field(9, as_field(1, lease)), number=lease, user=b"root" * bool(self.etcd.token))
+                self.send(request, "lease/revoke", ID=lease)
             elif 0.06 <= dice < 0.09:
                 name = b"user-%05d" % self.marks
                 self.send(Request("add user", as_field(1, name), name), "auth/user/add", name=name.decode(), password="secret")
-            elif 0.09 <= dice < 0.1 and state.users:
-                name = self.random.choice(sorted(state.users))
+            elif 0.09 <= dice < 0.1 and (users := state.users - {b"root", b"guest"}):
+                name = self.random.choice(sorted(users))
                 self.send(Request("delete user", as_field(1101, as_field(1, name)), name), "auth/user/delete", name=name.decode())
             elif 0.1 <= dice < 0.112:
                 revision = self.random.choice(self.states[self.restored_at:]).revision

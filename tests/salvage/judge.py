@@ -14,6 +14,7 @@ import machine
 from acts import OTHERS, Acts, Disturbed, copy
 from etcd import Client, Etcd, Refused
 from model import State, replay
+from refusals import Refusals
 
 CODES = {"exact": 0, "partial": 3, "nothing": 4}
 REAL_RECOVERIES = 0.12
@@ -41,7 +42,7 @@ class Judge:
         self.is_db_whole = db == acts.whole_db
 
         def indexes(log):
-            found = {at: next((index for index, entry in log.items() if request.mark in entry), None)
+            found = {at: next((index for index, entry in log.items() if request.mark in entry and request.user in entry), None)
                      for at, request in requests.items() if at > acts.restored_at}
             return {at: index for at, index in found.items() if index}
 
@@ -215,16 +216,18 @@ class Judge:
     def all(self):
         self.salvage(False)
         if self.acts.backup_at is not None:
-            self.recover(self.snapshot(), self.salvage(True))
+            backup, salvaged = self.snapshot(), self.salvage(True)
+            if self.acts.can_recover:
+                self.recover(backup, salvaged)
         return self.failures
 
 
-def played(version, folder, seed, holdfast):
+def played(kind, version, folder, seed, holdfast):
     """On a busy machine an election can swallow a request."""
     for _ in range(3):
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir()
-        acts = Acts(version, folder, seed, holdfast)
+        acts = kind(version, folder, seed, holdfast)
         try:
             acts.play()
             return acts, None
@@ -238,8 +241,8 @@ def run(options, folder, holdfast):
     counts, failed, numbers, start = collections.Counter(), [], options.history or range(options.histories), time.monotonic()
     for number in numbers:
         version = options.versions[number % len(options.versions)]
-        acts, trouble = played(version, folder, f"{options.seed} {number}", holdfast)
-        name, told = f"--seed {options.seed} --versions {version} --history {number}", ", ".join(acts.told)
+        acts, trouble = played(Refusals if options.refusals else Acts, version, folder, f"{options.seed} {number}", holdfast)
+        name, told = f"--seed {options.seed} --versions {version} --history {number}" + " --refusals" * options.refusals, ", ".join(acts.told)
         failures = [("the history cannot be played", trouble)] if trouble else Judge(acts, counts).all()
         counts["histories", "all"] += 1
         counts["histories", "without damage at the end"] += not trouble and not acts.faults

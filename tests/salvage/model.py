@@ -11,6 +11,7 @@ class Request:
     value: bytes = b""
     number: int = 0  # a lease, or the revision after a bump
     known: int | None = None  # the mod revision that it compares
+    user: bytes = b""  # in its WAL entry too, where a refused request has the same mark
 
 
 @dataclasses.dataclass(frozen=True)

@@ -34,8 +34,10 @@ pub mod ownership;
 mod parts;
 mod past;
 mod rate_limit;
+mod reserve;
 mod retry_policy;
 mod s3;
+mod silence;
 mod small_objects;
 mod temporary;
 mod unavailable;
@@ -55,6 +57,7 @@ pub use error::StoreError;
 pub(crate) use error::is_bad_medium;
 pub use lock::{Lock, LockMode};
 pub(crate) use originals::{Usage, distinct};
+pub(crate) use reserve::with_reserve;
 pub(crate) use small_objects::Fetch;
 pub use temporary::TEMPORARY_RESERVE_BYTES;
 pub(crate) use unfinished::ABANDONED_MS;
@@ -82,6 +85,11 @@ pub const PAGE_OBJECTS: usize = 1000;
 /// The most objects of one folder that are listed.
 pub(crate) const MAX_LISTED: usize = 4_000_000;
 
+/// How many times longer than `call_timeout` a transfer to or from a bucket may go on.
+const SLOW_TRANSFER: u32 = 24;
+/// A call is given up after so many attempts that have each taken long to fail.
+const SLOW_ATTEMPTS: u32 = 2;
+
 /// How a store is opened, with its time limits and retries.
 #[derive(Debug, Clone)]
 pub struct StoreOptions {
@@ -93,7 +101,7 @@ pub struct StoreOptions {
     pub first_pause: Duration,
     /// Longest pause between two attempts.
     pub max_pause: Duration,
-    /// Time limit of one attempt.
+    /// Time limit of one attempt. A bucket has more time, as long as it is not silent.
     pub call_timeout: Duration,
     /// Seed of the jitter; `None`: from the system.
     pub jitter_seed: Option<u64>,
@@ -634,7 +642,8 @@ impl Store {
         name: &str,
         call: impl Future<Output = object_store::Result<()>>,
     ) -> Result<(), StoreError> {
-        let limit = self.options.call_timeout.saturating_mul(self.options.attempts);
+        let (limit, _wait) =
+            (self.call_timeout().saturating_mul(self.options.attempts), self.wait());
         match tokio::time::timeout(limit, call).await {
             Ok(answer) => answer.map_err(|error| classify(&self.full(name), &error)),
             Err(_) => Err(self.timeout_error(name)),
@@ -647,10 +656,20 @@ impl Store {
         name: &str,
         call: impl Future<Output = object_store::Result<T>>,
     ) -> Result<T, StoreError> {
-        match tokio::time::timeout(self.options.call_timeout, call).await {
+        let _wait = self.wait();
+        match tokio::time::timeout(self.call_timeout(), call).await {
             Ok(answer) => answer.map_err(|error| classify(&self.full(name), &error)),
             Err(_) => Err(self.timeout_error(name)),
         }
+    }
+
+    fn call_timeout(&self) -> Duration {
+        self.options.call_timeout * if self.service.is_some() { SLOW_TRANSFER } else { 1 }
+    }
+
+    /// While it lives, the command line can say what it waits for.
+    fn wait(&self) -> tracing::Span {
+        tracing::warn_span!(parent: None, "wait", what = "the store", at = &*self.address)
     }
 
     /// Repeats `call` after temporary errors.
@@ -677,14 +696,18 @@ impl Store {
     where
         F: Future<Output = Result<T, StoreError>>,
     {
-        let mut attempt = 1;
+        let (mut attempt, mut slow, _wait) = (1, 0, self.wait());
         loop {
-            let answer = match tokio::time::timeout(self.options.call_timeout, call()).await {
+            let began = tokio::time::Instant::now();
+            let answer = match tokio::time::timeout(self.call_timeout(), call()).await {
                 Ok(answer) => answer,
                 Err(_) => Err(self.timeout_error(name)),
             };
+            slow += u32::from(began.elapsed() >= silence::LIMIT);
             match answer {
-                Err(error) if self.retry_policy.should_retry(attempt, &error) => {
+                Err(error)
+                    if slow < SLOW_ATTEMPTS && self.retry_policy.should_retry(attempt, &error) =>
+                {
                     tracing::debug!(attempt, %error, "the call to the store failed, retrying");
                 }
                 other => return other,
@@ -705,7 +728,7 @@ impl Store {
     }
 
     fn timeout_error(&self, name: &str) -> StoreError {
-        let limit = self.options.call_timeout;
+        let limit = self.call_timeout();
         StoreError::Unreachable {
             name: self.full(name),
             detail: format!("no response within {limit:?}"),

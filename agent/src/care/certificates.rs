@@ -4,7 +4,7 @@
 //! If the peers have a CA of their own, etcd logs a rejected connection for each handshake on a
 //! peer port.
 
-use crate::etcd::certificates::Validity;
+use crate::etcd::certificates::{Link, Validity};
 use crate::report::care::Kind;
 use holdfast_api::client::{ClientConfig, probe};
 use holdfast_restore::text;
@@ -19,6 +19,7 @@ const SHORTEST_NOTICE_MS: i64 = 3 * 60_000;
 pub(super) struct Certificate {
     pub(super) place: String,
     validity: Result<Validity, String>,
+    chain: Vec<Link>,
 }
 
 impl Certificate {
@@ -26,20 +27,31 @@ impl Certificate {
     pub(super) async fn of_port(config: &ClientConfig, role: &str, url: &str) -> Certificate {
         let shown = tokio::time::timeout(config.connect_timeout, probe::certificates(config, url));
         let shown = shown.await.unwrap_or_else(|late| Err(late.into()));
-        let first = shown.map(|chain| chain.iter().filter_map(|der| Validity::of_der(der)).min());
-        Certificate::new(format!("the {role} port {url}"), first)
+        let chain = shown.map(|chain| chain.iter().filter_map(|der| Link::of_der(der)).collect());
+        Certificate::new(format!("the {role} port {url}"), chain.map_err(|error| error.to_string()))
     }
 
-    /// Of several authorities the last to expire counts: a rotation leaves the old one in the file.
-    pub(super) fn of_file(path: &Path, has_authorities: bool) -> Certificate {
-        let all = Validity::of_file(path).map(Vec::into_iter);
-        let found = all.map(|all| if has_authorities { all.max() } else { all.min() });
-        Certificate::new(format!("the file {}", path.display()), found)
+    pub(super) fn of_file(path: &Path) -> Certificate {
+        Certificate::new(format!("the file {}", path.display()), Link::of_file(path))
     }
 
-    fn new(place: String, found: std::io::Result<Option<Validity>>) -> Certificate {
-        let found = found.map_err(|error| error.to_string());
-        Certificate { place, validity: found.and_then(|found| Ok(found.ok_or("it has none")?)) }
+    /// The first to expire of the authorities on which the certificates `in_use` depend. Without
+    /// any, the last one: a rotation leaves the old authority in the file.
+    pub(super) fn of_authorities(path: &Path, in_use: &[Certificate]) -> Certificate {
+        let file = Certificate::of_file(path);
+        let links = in_use.iter().flat_map(|certificate| &certificate.chain);
+        let needed = links.flat_map(|link| link.issuers(&file.chain)).map(|it| it.validity).min();
+        let counting = needed.or(file.chain.iter().map(|link| link.validity).max());
+        Certificate { validity: counting.map_or(file.validity, Ok), ..file }
+    }
+
+    fn new(place: String, chain: Result<Vec<Link>, String>) -> Certificate {
+        let first = |chain: &Vec<Link>| chain.iter().map(|link| link.validity).min();
+        let validity = chain
+            .as_ref()
+            .map_err(String::clone)
+            .and_then(|it| Ok(first(it).ok_or("it has none")?));
+        Certificate { place, validity, chain: chain.unwrap_or_default() }
     }
 
     pub(super) fn finding(&self, now_ms: i64) -> Option<Finding> {
@@ -82,7 +94,9 @@ mod tests {
         const DAY: i64 = 86_400;
         let severity = |lifetime: i64, left: i64| {
             let validity = Validity { from_ms: (left - lifetime) * 1000, until_ms: left * 1000 };
-            Some(Certificate::new(String::new(), Ok(Some(validity))).finding(0)?.severity)
+            let certificate =
+                Certificate { place: String::new(), validity: Ok(validity), chain: Vec::new() };
+            Some(certificate.finding(0)?.severity)
         };
         let stages = [None, Some(Severity::Warning), Some(Severity::Urgent)];
         assert_eq!([31, 29, 2].map(|days| severity(365 * DAY, days * DAY)), stages);

@@ -11,6 +11,10 @@ use std::collections::BTreeSet;
 pub(super) const HIGH: u64 = 75;
 pub(super) const URGENT: u64 = 85;
 
+/// What to do about a member that is not known.
+pub(super) const GIVE_URL: &str =
+    "if it runs, give its own URL with --endpoints, or correct its --advertise-client-urls";
+
 /// All members, in the order of their ids.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Cluster {
@@ -21,11 +25,15 @@ pub(crate) struct Cluster {
     pub(super) is_hashed: bool,
     /// 0: none.
     pub(super) compact_revision: i64,
+    /// Whether no member by itself has answered a linearizable read, but the endpoint has.
+    pub(super) serves_at_endpoint: bool,
 }
 
 #[derive(Debug, Clone)]
 pub(super) struct MemberState {
     pub(super) listed: Member,
+    /// Whether it has a client URL of its own. Otherwise its silence says nothing of it.
+    pub(super) is_addressable: bool,
     pub(super) status: Result<StatusResponse, String>,
     /// Whether it has answered a linearizable read.
     pub(super) serves: bool,
@@ -76,9 +84,15 @@ impl MemberState {
         !self.metrics.as_ref().is_ok_and(|metrics| metrics.is_bundled)
     }
 
+    /// Whether it may be sound, although it was not reached.
+    pub(super) fn is_unknown(&self) -> bool {
+        self.status.is_err() && !self.is_addressable && !self.listed.name.is_empty()
+    }
+
     /// Why it does not count for the quorum.
     pub(super) fn silence(&self) -> Option<String> {
         match &self.status {
+            Err(reason) if self.is_unknown() => Some(format!("{self} is not known: {reason}")),
             Err(reason) => Some(format!("{self} does not answer: {reason}")),
             Ok(status) if status.leader == 0 => Some(format!("{self} has no leader")),
             Ok(_) => (!self.serves).then(|| format!("{self} answers no linearizable read")),
@@ -146,6 +160,7 @@ impl Cluster {
     pub(super) fn example(file: i64, used: i64) -> Cluster {
         let member = |id| MemberState {
             listed: Member { id, name: format!("m{id}"), ..Member::default() },
+            is_addressable: true,
             status: Ok(StatusResponse {
                 leader: 1,
                 version: "3.6.16".to_owned(),

@@ -9,6 +9,7 @@ mod space;
 mod stability;
 
 use super::cluster::{Cluster, Pressure};
+use super::inspector::Unexamined;
 use crate::etcd::scrape::Scrape;
 use crate::report::care::Kind;
 use holdfast_vault::care::{Finding, Report, Severity};
@@ -95,7 +96,7 @@ impl Memory {
     /// Adds to `found`. An agent is not told of a restart or a growth that is under way.
     pub(super) fn diagnose(
         &mut self,
-        cluster: Result<&Cluster, &str>,
+        cluster: Result<&Cluster, &Unexamined>,
         mut found: Vec<Finding>,
         is_agent: bool,
         now_ms: i64,
@@ -112,7 +113,7 @@ impl Memory {
                 found.extend(self.stability.findings(cluster, is_agent, now_ms));
             }
             Err(reason) => {
-                found.push(members::unreachable(reason));
+                found.push(members::unexamined(reason, is_agent));
                 let known = before.iter().filter(|old| old.severity > Severity::Unknown);
                 found.extend(known.map(|old| old.unchecked(now_ms)));
             }

@@ -7,14 +7,13 @@ use super::local::Local;
 use crate::config::{CareConfig, Config, EtcdConfig};
 use crate::etcd::continuity::compact_revision;
 use crate::etcd::scrape::Scrape;
-use crate::etcd::voters::{self, Voter, Voters};
+use crate::etcd::voters::{Voter, Voters};
 use crate::etcd::{survey, vote};
 use futures::future::join_all;
-use holdfast_api::client::{Client, Member};
-use holdfast_api::etcdserverpb::{self as proto, MemberListRequest, StatusRequest, StatusResponse};
+use holdfast_api::client::{Client, ClientConfig, ClientError, Member, Roster};
+use holdfast_api::etcdserverpb::{self as proto, StatusResponse};
 use holdfast_restore::control_plane::files::Disk;
 use holdfast_restore::node::DEFAULT_QUOTA;
-use holdfast_restore::recover::client_urls;
 use holdfast_vault::agents::AgentRecord;
 use holdfast_vault::care::Room;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +22,29 @@ use std::time::Duration;
 
 /// The most ports whose certificates are read.
 const MAX_PORTS: usize = 64;
+
+/// Why the members cannot be examined.
+#[derive(Debug)]
+pub(super) enum Unexamined {
+    /// etcd does not answer, or refuses.
+    Unreachable(String),
+    /// The endpoint is a proxy.
+    Proxy(String),
+}
+
+impl Unexamined {
+    fn of(error: &ClientError) -> Unexamined {
+        match error {
+            ClientError::Proxy { .. } => Unexamined::Proxy(error.to_string()),
+            _ => Unexamined::Unreachable(error.to_string()),
+        }
+    }
+
+    pub(super) fn reason(&self) -> &str {
+        let (Unexamined::Unreachable(reason) | Unexamined::Proxy(reason)) = self;
+        reason
+    }
+}
 
 /// The connections to a cluster.
 pub struct Inspector {
@@ -73,17 +95,15 @@ impl Inspector {
     }
 
     /// The status of a configured endpoint, and the members that it knows.
-    async fn list(&mut self) -> Result<(Client, StatusResponse, Vec<proto::Member>), String> {
+    async fn list(&mut self) -> Result<(Client, StatusResponse, Roster), Unexamined> {
         self.own_room = None;
         let client = self.client.take().map_or_else(|| survey::connect(&self.etcd), Ok);
-        let client = client.map_err(|error| error.to_string())?;
-        let status = client.check("Status", client.maintenance().status(StatusRequest {}).await);
-        let status = status.map_err(|error| error.to_string())?;
-        let listed = client.cluster().member_list(MemberListRequest { linearizable: false }).await;
-        let mut listed = client.check("MemberList", listed).map_err(|error| error.to_string())?;
-        listed.members.sort_by_key(|member| member.id);
-        self.client = Some(client.clone());
-        Ok((client, status, listed.members))
+        let client = client.map_err(|error| Unexamined::Unreachable(error.to_string()))?;
+        let status = client.any().status().await.map_err(|error| Unexamined::of(&error))?;
+        let listed = Roster::ask(client.any(), false).await;
+        self.client =
+            Some(client.clone()).filter(|_| !listed.as_ref().is_err_and(ClientError::is_temporary));
+        Ok((client, status, listed.map_err(|error| Unexamined::of(&error))?))
     }
 
     async fn local(&mut self, listed: Vec<proto::Member>, asked: &StatusResponse) -> Local {
@@ -98,7 +118,7 @@ impl Inspector {
     /// Measures only the room of this machine's member. Asks no other member.
     pub(crate) async fn measure_room(&mut self) {
         if let Ok((_, status, listed)) = self.list().await {
-            self.local(listed, &status).await;
+            self.local(listed.members, &status).await;
         }
     }
 
@@ -131,11 +151,13 @@ impl Inspector {
 
     /// Asks everything. With `hashes`, upstream's members block their writes in turn.
     #[holdfast_vault::boxed(?Send)]
-    pub(super) async fn inspect(&mut self, hashes: bool) -> Result<Cluster, String> {
-        let (client, asked, listed) = self.list().await?;
-        let local = self.local(listed.clone(), &asked).await;
-        let cluster_id = asked.header.unwrap_or_default().cluster_id;
-        let asking = listed.into_iter().map(|member| self.ask(&client, member, cluster_id, &local));
+    pub(super) async fn inspect(&mut self, hashes: bool) -> Result<Cluster, Unexamined> {
+        let (client, asked, roster) = self.list().await?;
+        let local = self.local(roster.members.clone(), &asked).await;
+        let settings = survey::settings(&self.etcd);
+        let settings = settings.map_err(|error| Unexamined::Unreachable(error.to_string()))?;
+        let asking =
+            roster.members.iter().map(|it| self.ask((&client, &settings), &roster, it, &local));
         let (members, reached): (_, Vec<_>) = join_all(asking).await.into_iter().unzip();
         self.reached = reached.into_iter().flatten().collect();
         let mut cluster = Cluster { members, ..Cluster::default() };
@@ -154,11 +176,12 @@ impl Inspector {
             let search = compact_revision(member, cluster.compact_revision, cluster.revision());
             cluster.compact_revision =
                 self.within(search).await.unwrap_or(cluster.compact_revision);
-        } else if asked.leader != 0
-            && cluster.alarmed("CORRUPT").is_empty()
-            && let Some(refusal) = client.serving().await.err().filter(|why| !why.is_temporary())
-        {
-            return Err(refusal.to_string());
+        } else if asked.leader != 0 && cluster.alarmed("CORRUPT").is_empty() {
+            match client.serving().await {
+                Ok(_) => cluster.serves_at_endpoint = true,
+                Err(refusal) if !refusal.is_temporary() => return Err(Unexamined::of(&refusal)),
+                Err(_) => {}
+            }
         }
         self.last = cluster.clone();
         Ok(cluster)
@@ -166,37 +189,40 @@ impl Inspector {
 
     async fn ask(
         &self,
-        client: &Client,
-        listed: proto::Member,
-        cluster_id: u64,
+        (client, settings): (&Client, &ClientConfig),
+        roster: &Roster,
+        listed: &proto::Member,
         local: &Local,
     ) -> (MemberState, Option<(u64, Member)>) {
-        let id = listed.id;
+        let (id, mut is_addressable) = (listed.id, !roster.advertised(listed).is_empty());
         let reaching = async {
-            if let Some(known) = self.reached.get(&id)
+            if let Some(known) = self.reached.get(&id).map(|it| it.only(roster.cluster_id, id))
                 && let Ok(status) = known.status().await
-                && status
-                    .header
-                    .is_some_and(|own| (own.cluster_id, own.member_id) == (cluster_id, id))
             {
-                return Ok((known.clone(), status));
+                return Ok((known, status));
             }
             if listed.name.is_empty() {
                 return Err("it was added, but has never started".to_owned());
             }
-            voters::reach(&self.etcd, client, &listed, cluster_id, None).await
+            roster.reach(listed, settings, client.members()).await.map_err(|unreached| {
+                is_addressable = unreached.is_silent;
+                unreached.to_string()
+            })
         };
         let reached = self.within(reaching).await;
         let member = reached.as_ref().ok().map(|(member, _)| member.clone());
         let status = reached.map(|(_, status)| status);
-        // A member whose disk stalls may still give its metrics.
-        let url = member.as_ref().map(|member| member.endpoint().to_owned());
-        let metrics = match url.or_else(|| client_urls(&listed).pop()) {
-            Some(url) if !listed.name.is_empty() => {
-                Scrape::ask(&self.etcd, &url, id, self.timeout()).await
+        // A member whose disk stalls may still give its metrics. A new connection to a balancer
+        // gives those of another.
+        let mut urls = Vec::from_iter(member.iter().map(|member| member.endpoint().to_owned()));
+        urls.extend(roster.urls(listed).into_iter().take(1).filter(|_| !listed.name.is_empty()));
+        urls.dedup();
+        let mut metrics = Err("it has no client URL".to_owned());
+        for url in &urls {
+            if metrics.is_err() {
+                metrics = Scrape::ask(&self.etcd, url, id, self.timeout()).await;
             }
-            _ => Err("it has no client URL".to_owned()),
-        };
+        }
         let told = status.as_ref().map_or(0, |status| status.db_size_quota);
         let quota = (told != 0).then(|| told.max(0).unsigned_abs());
         let quota = quota.or(metrics.as_ref().ok().and_then(|metrics| metrics.quota));
@@ -205,8 +231,17 @@ impl Inspector {
         let found = rooms.find(|(room, _)| room.member == id);
         let is_room_recent = found.is_some_and(|(_, is_recent)| is_recent);
         let room = found.map(|(room, _)| room.free_bytes);
-        let state =
-            MemberState { listed, status, serves: false, metrics, quota, room, is_room_recent };
+        let listed = listed.clone();
+        let state = MemberState {
+            listed,
+            is_addressable,
+            status,
+            serves: false,
+            metrics,
+            quota,
+            room,
+            is_room_recent,
+        };
         (state, Some(id).zip(member))
     }
 
@@ -235,19 +270,29 @@ impl Inspector {
     pub(super) async fn certificates(&self) -> Vec<Certificate> {
         let Ok(config) = survey::client_config(&self.etcd) else { return Vec::new() };
         let mut ports = BTreeSet::new();
-        for MemberState { listed, .. } in &self.last.members {
+        let roster = Roster::new(0, self.last.members.iter().map(|it| it.listed.clone()).collect());
+        for listed in &roster.members {
             let reached = self.reached.get(&listed.id).map(|member| member.endpoint().to_owned());
-            ports.extend(reached.or_else(|| client_urls(listed).pop()).map(|url| ("client", url)));
+            ports.extend(
+                reached
+                    .or_else(|| roster.urls(listed).into_iter().next())
+                    .map(|url| ("client", url)),
+            );
             ports.extend(listed.peer_urls.iter().map(|url| ("peer", url.clone())));
         }
-        for client in survey::connect(&self.etcd).iter().filter(|_| self.client.is_none()) {
+        for client in survey::connect(&self.etcd)
+            .iter()
+            .filter(|_| self.client.is_none() || roster.members.is_empty())
+        {
             ports.extend(client.members().iter().map(|one| ("client", one.endpoint().to_owned())));
         }
         let ports = ports.iter().filter(|(_, url)| url.starts_with("https://")).take(MAX_PORTS);
         let mut all =
             join_all(ports.map(|(role, url)| Certificate::of_port(&config, role, url))).await;
-        all.extend(self.etcd.cert_file.as_deref().map(|path| Certificate::of_file(path, false)));
-        all.extend(self.etcd.ca_file.as_deref().map(|path| Certificate::of_file(path, true)));
+        all.extend(self.etcd.cert_file.as_deref().map(Certificate::of_file));
+        all.extend(
+            self.etcd.ca_file.as_deref().map(|path| Certificate::of_authorities(path, &all)),
+        );
         all
     }
 }

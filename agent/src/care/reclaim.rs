@@ -12,10 +12,9 @@ mod records;
 pub use backup::Backup;
 pub use plan::Plan;
 
-use super::cluster::{Cluster, HIGH, Pressure, percent};
-use super::inspector::Inspector;
-use crate::config::{EtcdConfig, Timings};
-use crate::etcd::survey::{MESSAGE_LIMIT_BYTES, connect_to};
+use super::cluster::{Cluster, HIGH, MemberState, Pressure, percent};
+use super::inspector::{Inspector, Unexamined};
+use crate::config::Timings;
 use backup::Taken;
 use holdfast_api::client::{Client, Member};
 use holdfast_api::etcdserverpb::alarm_request::AlarmAction;
@@ -35,7 +34,7 @@ use tokio::time::sleep;
 /// Why it has stopped.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
-const LEASE_TTL: Duration = Duration::from_secs(30);
+const NO_BACKUP: &str = "`holdfast reclaim --no-backup` does without the vault";
 /// How long the members may take to be ready for the next step.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const ASK_EVERY: Duration = Duration::from_secs(1);
@@ -47,6 +46,7 @@ pub struct Reclaim<'a> {
     directory: PathBuf,
     say: &'a dyn Fn(String),
     outcome: &'a Outcome,
+    has_begun: bool,
 }
 
 impl<'a> Reclaim<'a> {
@@ -57,7 +57,12 @@ impl<'a> Reclaim<'a> {
         say: &'a dyn Fn(String),
         outcome: &'a Outcome,
     ) -> Reclaim<'a> {
-        Reclaim { inspector, directory, say, outcome }
+        Reclaim { inspector, directory, say, outcome, has_begun: false }
+    }
+
+    /// Whether it has come as far as a compaction or a defragmentation.
+    pub(crate) fn has_begun(&self) -> bool {
+        self.has_begun
     }
 
     /// Changes nothing.
@@ -73,11 +78,12 @@ impl<'a> Reclaim<'a> {
         let member = self.member(source.listed.id)?;
         let tally = records::count(&self.inspector.etcd, &member, &self.directory).await?;
         Ok(Plan::new(&cluster, Some(&tally.space))?.map(|mut plan| {
-            if percent(plan.expected(source), quota) >= HIGH {
+            let live = plan.expected(source).saturating_sub(plan.tombstones);
+            if percent(live, quota) >= HIGH {
                 plan.live_data = Some(format!(
                     "Live data keeps {} in use, most of all {}. Delete some of it, or raise \
                  --quota-backend-bytes; see docs/runbooks/nospace.md",
-                    text::bytes(plan.expected(source)),
+                    text::bytes(live),
                     Vec::from_iter(tally.resources().iter().take(3).map(Row::summary)).join(", ")
                 ));
             }
@@ -103,7 +109,9 @@ impl<'a> Reclaim<'a> {
         };
         let waiting =
             || (self.say)("Waiting for another run, which holds the vault's lock.".into());
-        lock.acquire(waiting).await.map_err(|error| format!("nothing was changed: {error}"))?;
+        let acquired = tokio::time::timeout(Lock::WAIT_TIMEOUT, lock.acquire(waiting)).await;
+        let acquired = acquired.map_err(|_| "another run has held the vault's lock for an hour")?;
+        acquired.map_err(|error| format!("nothing was changed: {error}; {NO_BACKUP}"))?;
         let result = tokio::select! {
             result = self.run_with_lease(plan, backup, Some(&lock)) => result,
             () = lock.keep() => Err("the lock is lost".into()),
@@ -119,8 +127,8 @@ impl<'a> Reclaim<'a> {
         lock: Option<&ReclaimLock>,
     ) -> Result<String, Error> {
         let cluster = self.ready(READY_TIMEOUT).await?;
-        let all = self.connect(&self.inspector.etcd, &cluster)?;
-        let lease = Lock::acquire(&all, LEASE_TTL, self.say).await;
+        let all = self.voters(&cluster)?;
+        let lease = Lock::acquire(&all, Lock::TTL, self.say).await;
         let lease =
             lease.map_err(|status| format!("cannot take the lock: {}", status.message()))?;
         let result = Box::pin(async {
@@ -136,10 +144,9 @@ impl<'a> Reclaim<'a> {
     }
 
     /// A client of all voters.
-    fn connect(&self, etcd: &EtcdConfig, cluster: &Cluster) -> Result<Client, Error> {
+    fn voters(&self, cluster: &Cluster) -> Result<Client, Error> {
         let voters = cluster.voters().filter_map(|one| self.inspector.reached.get(&one.listed.id));
-        let endpoints = voters.map(|member| member.endpoint().to_owned());
-        Ok(connect_to(etcd, endpoints.collect(), MESSAGE_LIMIT_BYTES)?)
+        Ok(Client::of(voters.cloned()).ok_or("no member answers")?)
     }
 
     fn member(&self, id: u64) -> Result<Member, Error> {
@@ -157,11 +164,18 @@ impl<'a> Reclaim<'a> {
     /// `unfit`: the kind of the error if etcd answers, but an obstacle stays.
     async fn ready_or(&mut self, limit: Duration, unfit: Failure) -> Result<Cluster, Error> {
         let began = Instant::now();
+        let wait = tracing::warn_span!(parent: None, "wait", what = "all members", at = "");
         loop {
-            let found = self.inspector.inspect(false).await;
+            let found = match self.inspector.inspect(false).await {
+                Err(Unexamined::Proxy(why)) => return Err(Failure::Refused.because(why).into()),
+                found => found.map_err(|why| why.reason().to_owned()),
+            };
             let kind = if found.is_ok() { unfit } else { Failure::EtcdUnreachable };
             match found.and_then(|cluster| plan::obstacle(&cluster).map_or(Ok(cluster), Err)) {
-                Err(_) if began.elapsed() < limit => sleep(ASK_EVERY).await,
+                Err(why) if began.elapsed() < limit => {
+                    wait.record("at", why);
+                    sleep(ASK_EVERY).await;
+                }
                 Err(why) => {
                     return Err(kind.because(format!("{why}; see `holdfast doctor`")).into());
                 }
@@ -180,7 +194,7 @@ impl<'a> Reclaim<'a> {
         let compaction = plan.compaction.map(|(revision, _)| revision);
         let compaction = compaction.filter(|revision| *revision > cluster.compact_revision);
         if let Some(backup) = backup.filter(|_| plan.frees_space()) {
-            let client = self.connect(&self.inspector.etcd, &cluster)?;
+            let client = self.voters(&cluster)?;
             let taken = backup.take(&client, plan.revision, compaction.unwrap_or(0)).await;
             let unchanged = |error: Error| format!("nothing was changed: {error}");
             (self.say)(match taken.map_err(unchanged)? {
@@ -193,9 +207,8 @@ impl<'a> Reclaim<'a> {
         }
         let Some(revision) = compaction else { return Ok(()) };
         // Each member deletes the records by itself, and answers or refuses only after that.
-        let etcd = &self.inspector.etcd;
-        let slow = EtcdConfig { request_timeout: etcd.hash_timeout, ..etcd.clone() };
-        for member in self.connect(&slow, &cluster)?.members() {
+        self.has_begun = true;
+        for member in self.voters(&cluster)?.members().iter().map(Member::patient) {
             match member.kv().compact(CompactionRequest { revision, physical: true }).await {
                 Err(status) if status.message().ends_with("has been compacted") => {}
                 answer => _ = member.check("Compact", answer)?,
@@ -208,7 +221,7 @@ impl<'a> Reclaim<'a> {
     /// The log follows one member, so it is a backup only if all have that member's data. Hashing
     /// blocks no write during NOSPACE.
     async fn compare_hashes(&mut self) -> Result<(), Error> {
-        let cluster = self.inspector.inspect(true).await?;
+        let cluster = self.inspector.inspect(true).await.map_err(|why| why.reason().to_owned())?;
         if let Some(why) = plan::obstacle(&cluster) {
             return Err(format!("{why}; see `holdfast doctor --hash`").into());
         }
@@ -237,11 +250,17 @@ impl<'a> Reclaim<'a> {
                 continue;
             };
             plan.check_room(state)?;
-            let has_lock = if let Some(lock) = lock { lock.renew().await? } else { true };
+            let has_lock = match lock {
+                Some(lock) => {
+                    lock.renew().await.map_err(|error| format!("{error}; {NO_BACKUP}"))?
+                }
+                None => true,
+            };
             if !has_lock || lease.is_some_and(|lease| !lease.is_held()) {
                 return Err("the lock is lost, so no further member is defragmented".into());
             }
             let member = self.member(*id)?;
+            self.has_begun = true;
             let voters = Vec::from_iter(cluster.voters().map(|voter| voter.listed.id));
             if let Some(successor) = rolling::move_leadership(&member, &voters).await? {
                 (self.say)(format!("Moved the leadership to {}.", cluster.names([successor])));
@@ -262,7 +281,7 @@ impl<'a> Reclaim<'a> {
     async fn disarm(&mut self, plan: &Plan) -> Result<String, Error> {
         let cluster = self.ready(READY_TIMEOUT).await?;
         let alarmed = cluster.alarmed("NOSPACE");
-        if alarmed.is_empty() || cluster.voters().any(|member| member.percent() >= FULL) {
+        if alarmed.is_empty() || cluster.members.iter().any(|member| plan.keeps_alarm(member)) {
             return verdict(&cluster, plan);
         }
         let leader = self.leader(&cluster)?;
@@ -279,7 +298,11 @@ impl<'a> Reclaim<'a> {
             let granted = member.lease().lease_grant(LeaseGrantRequest { ttl: 5, id: 0 }).await;
             let granted = granted.map_err(|status| {
                 let hint = voter.quota.map_or(format!("; {UNKNOWN_QUOTA}"), |_| String::new());
-                format!("{voter} still takes no write: {}{hint}", status.message())
+                let learner = cluster.members.iter().find(|member| member.listed.is_learner);
+                let learner =
+                    learner.map(|it| format!(". That may be due to {}", about_learner(it)));
+                let (reason, learner) = (status.message(), learner.unwrap_or_default());
+                format!("{voter} still takes no write: {reason}{hint}{learner}")
             })?;
             drop(
                 member.lease().lease_revoke(LeaseRevokeRequest { id: granted.get_ref().id }).await,
@@ -290,20 +313,35 @@ impl<'a> Reclaim<'a> {
     }
 }
 
+fn about_learner(member: &MemberState) -> String {
+    format!(
+        "{member}, a learner, which etcd does not defragment. Remove it, or run \
+         `holdfast ctl member promote {:x}` and this command again",
+        member.listed.id
+    )
+}
+
 fn summary(cluster: &Cluster, plan: &Plan) -> String {
     let Some(fullest) = cluster.fullest() else { return String::new() };
     let share = fullest.quota.filter(|quota| *quota > 0).map(|quota| {
         format!(", which is {} % of its quota of {}", fullest.percent(), text::bytes(quota))
     });
-    let learner = fullest.listed.is_learner.then(|| {
+    let learner =
+        fullest.listed.is_learner.then(|| format!(". That is {}", about_learner(fullest)));
+    let is_cause =
+        |quota| percent(plan.tombstones, quota) >= 100 - FULL && fullest.percent() >= HIGH;
+    let tombstones = fullest.quota.filter(|quota| is_cause(*quota)).map(|_| {
+        let next = match cluster.pressure() {
+            Pressure::NoSpace => "Delete one more key, and run this again",
+            _ => "Run this again after the next write",
+        };
+        let size = text::bytes(plan.tombstones);
         format!(
-            ". That is {fullest}, a learner, which etcd does not defragment. Remove it, or run \
-             `holdfast ctl member promote {:x}` and this command again",
-            fullest.listed.id
+            ". About {size} are tombstones, which etcd keeps until it has a later revision. {next}"
         )
     });
     let live = plan.live_data.as_ref().map(|text| format!(". {text}"));
-    let more = String::from_iter([share, learner, live].into_iter().flatten());
+    let more = String::from_iter([share, learner, tombstones, live].into_iter().flatten());
     format!("The largest database has {}{more}", text::bytes(fullest.file_bytes()))
 }
 

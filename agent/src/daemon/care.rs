@@ -141,7 +141,13 @@ impl<'a> Examiner<'a> {
         let mut current = self.context.shared.lock();
         let before =
             current.care.take().or_else(|| Report::of(current.seen.evidence.status.as_ref()?));
-        let before = before.unwrap_or_default().ids();
+        let before = before.unwrap_or_default();
+        if link.is_some_and(|link| link.role() == Role::Standby) {
+            // The active agent tells of new findings.
+            let is_open = |new: &Finding| before.needs().any(|old| old.is_same(new));
+            report.findings.retain(is_open);
+        }
+        let before = before.ids();
         for new in report.needs().filter(|found| !before.contains(&found.id())) {
             tracing::warn!(finding = %new, "etcd needs care.");
         }

@@ -108,6 +108,7 @@ impl Check {
             Ok(Answer::Round(_) | Answer::FailedAs(..) | Answer::Noted | Answer::Member(_)) => {
                 return Err(failed("it gave another answer"));
             }
+            Err(silent @ AskError::Silent(..)) => return Err(failed(&silent.to_string())),
             Err(AskError::Lost(error)) => return Err(failed(&format!("{error}; see its log"))),
             Err(AskError::NoAgent(error)) => match error.kind() {
                 ErrorKind::NotFound | ErrorKind::ConnectionRefused => {

@@ -15,7 +15,7 @@ use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// The least time between two runs while etcd accepts writes.
+/// The least time between two runs that disturb the members while etcd accepts writes.
 const HOURLY: Duration = Duration::from_secs(3600);
 /// The longest pause after failures during NOSPACE. Each attempt reads the whole database.
 const LONGEST_PAUSE: Duration = Duration::from_secs(600);
@@ -39,8 +39,10 @@ impl ReclaimLink {
 struct LastRun {
     ended: Instant,
     seen: (Pressure, i64),
-    /// The time until the next one during NOSPACE.
+    /// The time until the next one after a failure.
     pause: Duration,
+    /// Whether it has failed before it disturbed any member.
+    has_not_begun: bool,
 }
 
 impl LastRun {
@@ -48,7 +50,8 @@ impl LastRun {
         match seen.0 {
             // Deletions may have made room.
             Pressure::NoSpace if seen != self.seen => self.pause.min(LONGEST_PAUSE / 10),
-            Pressure::NoSpace => self.pause,
+            Pressure::NoSpace => self.pause.min(LONGEST_PAUSE),
+            _ if self.has_not_begun => self.pause,
             _ => HOURLY,
         }
     }
@@ -77,14 +80,15 @@ pub(super) async fn serve(context: &Context, link: &LogLink, care: &CareConfig, 
             continue;
         }
         own.is_running.set(true);
-        let result = run(context, care, pressure).await;
+        let has_begun = Cell::new(false);
+        let result = run(context, care, pressure, &has_begun).await;
+        let has_not_begun = result.is_err() && !has_begun.get();
         let (mut pause, first) =
             (last.map_or(Duration::ZERO, |last| last.pause), config.timings.chain_poll / 3);
-        pause =
-            if result.is_ok() { Duration::ZERO } else { (pause * 2).clamp(first, LONGEST_PAUSE) };
+        pause = if result.is_ok() { Duration::ZERO } else { (pause * 2).clamp(first, HOURLY) };
         own.result.replace(Some(report(context, result).map_err(|error| (pressure, error))));
         own.is_running.set(false);
-        last = Some(LastRun { ended: Instant::now(), seen: now, pause });
+        last = Some(LastRun { ended: Instant::now(), seen: now, pause, has_not_begun });
         seen.mark_unchanged();
     }
 }
@@ -105,7 +109,12 @@ fn report(context: &Context, result: Result<String, Error>) -> Result<(), String
 }
 
 #[holdfast_vault::boxed(?Send)]
-async fn run(context: &Context, care: &CareConfig, pressure: Pressure) -> Result<String, Error> {
+async fn run(
+    context: &Context,
+    care: &CareConfig,
+    pressure: Pressure,
+    has_begun: &Cell<bool>,
+) -> Result<String, Error> {
     let config = &*context.config;
     let vault =
         context.open_vault().await.map_err(|error| format!("it needs a backup first: {error}"))?;
@@ -139,6 +148,7 @@ async fn run(context: &Context, care: &CareConfig, pressure: Pressure) -> Result
         }
     };
     let result = reclaim.run(&plan, Some(Backup::new(config, vault, round)?), &permit).await;
+    has_begun.set(reclaim.has_begun());
     outcome.show().iter().for_each(|caveat| say(caveat.line()));
     result
 }

@@ -290,9 +290,10 @@ async fn run_once(
         prepare((config, Mode::Once), lock.into(), parts.connect_kms, metrics)?;
     let mut worker = Worker::for_one_round(context.clone(), parts.drill);
     worker.request = Some(request);
-    let outcome = one_round(&context, &mut worker, state.run_history(), &mut terminate).await;
+    let outcome =
+        one_round(&context, (&mut worker, request), state.run_history(), &mut terminate).await;
     // The snapshots from before need their locks most while rounds fail.
-    if matches!(outcome, Err(AgentError::Job { .. })) {
+    if matches!(outcome, Err(AgentError::Job { .. })) && request != RoundRequest::Reclaim {
         tokio::select! {
             _ = locks::extend_once(&context) => {}
             Some(()) = terminate.recv() => {}
@@ -344,7 +345,7 @@ async fn end_of(
 
 async fn one_round(
     context: &Context,
-    worker: &mut Worker,
+    (worker, request): (&mut Worker, RoundRequest),
     mut history: RunHistory,
     terminate: &mut mpsc::Receiver<()>,
 ) -> Result<RunEnd, AgentError> {
@@ -373,13 +374,16 @@ async fn one_round(
     };
     // The snapshot is stored. What fails from here on is a warning.
     let (mut unsaved, mut interrupted) = (saved.err(), false);
-    if context.config.prune.enabled && done.ending == Ending::Done {
+    // While `reclaim` waits, etcd may refuse writes. The next backup does what is left out.
+    let has_time = request != RoundRequest::Reclaim;
+    let tidies = has_time && done.ending == Ending::Done;
+    if context.config.prune.enabled && tidies {
         tokio::select! {
             _ = worker.run(Job::Prune) => unsaved = context.save_state(&history).err(),
             Some(()) = terminate.recv() => interrupted = true,
         }
     }
-    if !interrupted && done.ending == Ending::Done && worker.packs_after(report.stored) {
+    if !interrupted && tidies && worker.packs_after(report.stored) {
         tokio::select! {
             _ = worker.run(Job::Pack) => {}
             Some(()) = terminate.recv() => interrupted = true,
@@ -389,7 +393,7 @@ async fn one_round(
     report.warnings.extend(context.shared.lock().not_compared.clone());
     if !interrupted {
         tokio::select! {
-            failed = tend_stores(context, worker) => report.warnings.extend(failed),
+            failed = tend_stores(context, worker, has_time) => report.warnings.extend(failed),
             Some(()) = terminate.recv() => {}
         }
         unsaved = context.save_state(&history).err();
@@ -400,9 +404,12 @@ async fn one_round(
 }
 
 /// Updates the node's files, the replicas and the object locks; a text for each failure.
-async fn tend_stores(context: &Context, worker: &mut Worker) -> Vec<String> {
+async fn tend_stores(context: &Context, worker: &mut Worker, has_time: bool) -> Vec<String> {
     let files = files::store_once(context).await;
-    let (copies, locks) = (replica::copy_once(context).await, locks::extend_once(context).await);
+    let (copies, locks) = match has_time {
+        true => (replica::copy_once(context).await, locks::extend_once(context).await),
+        false => Default::default(),
+    };
     // The record says how far each replica has come. The round has reported a failure to write it.
     drop(worker.record_node().await);
     worker.read_findings().await;

@@ -36,7 +36,7 @@ pub(super) const SOCKET: &str = "agent.sock";
 /// How long a request may take to arrive.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Requests that are open at once; more wait in the kernel's queue.
-const MOST_REQUESTS: usize = 8;
+const MOST_REQUESTS: usize = 64;
 const REQUEST_LIMIT_BYTES: u64 = 8 << 10;
 const ANSWER_LIMIT_BYTES: u64 = 4 << 20;
 /// How the refusal of an unknown request begins, also in earlier releases.

@@ -1,30 +1,25 @@
 //! Compares the data of one member with that of another, or with the vault, for `holdfast run`.
 
 use super::continuity::{Continuity, HistoryEnd};
-use super::survey::{MESSAGE_LIMIT_BYTES, connect_to};
+use super::survey;
 use super::users::{self, Users};
 use crate::config::EtcdConfig;
-use holdfast_api::client::{ClientError, Member};
+use holdfast_api::client::{ClientError, Member, Roster};
+use holdfast_api::etcdserverpb as proto;
 use holdfast_vault::Vault;
 use holdfast_vault::log::Log;
 use holdfast_vault::snapshot::SnapshotError;
 
-/// A member's id and its client URLs.
-pub type Address<'a> = (u64, &'a [String]);
-
-/// The first of its URLs, or of the configured ones, at which that very member serves.
-async fn reach(config: &EtcdConfig, (id, urls): Address<'_>) -> Result<Member, String> {
-    let mut reasons = Vec::new();
-    for url in urls.iter().chain(&config.endpoints) {
-        let client = connect_to(config, vec![url.clone()], MESSAGE_LIMIT_BYTES);
-        let member = client.map_err(|error| error.to_string())?.members()[0].clone();
-        match member.linearizable_header().await {
-            Ok(header) if header.member_id == id => return Ok(member),
-            Ok(_) => reasons.push(format!("another member answers at {url}")),
-            Err(error) => reasons.push(error.to_string()),
-        }
-    }
-    Err(reasons.into_iter().next().unwrap_or_default())
+/// The connection to a member of `roster` that serves.
+async fn reach(
+    config: &EtcdConfig,
+    roster: &Roster,
+    member: &proto::Member,
+) -> Result<Member, String> {
+    let settings = survey::settings(config).map_err(|error| error.to_string())?;
+    let (member, _) = roster.reach(member, &settings, &[]).await.map_err(|why| why.to_string())?;
+    member.linearizable_header().await.map_err(|error| error.to_string())?;
+    Ok(member)
 }
 
 /// Whether two members agree on authentication, and on the names of users and roles. etcd shows no
@@ -34,10 +29,11 @@ async fn reach(config: &EtcdConfig, (id, urls): Address<'_>) -> Result<Member, S
 /// Why that is not known.
 pub async fn have_same_users(
     config: &EtcdConfig,
-    [one, other]: [Address<'_>; 2],
+    [one, other]: [&proto::Member; 2],
 ) -> Result<bool, String> {
-    let ask = async |address| {
-        let member = reach(config, address).await?;
+    let roster = Roster::new(0, vec![one.clone(), other.clone()]);
+    let ask = async |member| {
+        let member = reach(config, &roster, member).await?;
         // The revision on both sides of the names shows a change that was taken back meanwhile.
         let asking = async {
             let first = Users::ask(&member).await?;
@@ -103,8 +99,9 @@ impl VaultEnd {
     pub async fn continuity(
         &self,
         config: &EtcdConfig,
-        address: Address<'_>,
+        member: &proto::Member,
     ) -> Result<Continuity, String> {
-        self.records.ask(&reach(config, address).await?).await.map_err(|error| error.to_string())
+        let member = reach(config, &Roster::new(0, Vec::new()), member).await?;
+        self.records.ask(&member).await.map_err(|error| error.to_string())
     }
 }

@@ -16,6 +16,7 @@ pub(crate) struct Scrape {
     pub(crate) slow_fsyncs: u64,
     /// The first leader counts too.
     pub(crate) leaders: u64,
+    pub(crate) defragmentations: u64,
     /// Up to a second early, since Linux gives the time of its boot in seconds. 0: unknown.
     pub(crate) started_ms: i64,
     pub(crate) keys: u64,
@@ -68,6 +69,7 @@ impl Scrape {
             fsyncs,
             slow_fsyncs: fsyncs.saturating_sub(fast),
             leaders: value("etcd_server_leader_changes_seen_total")?,
+            defragmentations: value("etcd_disk_backend_defrag_duration_seconds_count").unwrap_or(0),
             started_ms: whole(started * 1000.0).try_into().unwrap_or(0),
             keys: value("etcd_debugging_mvcc_keys_total").unwrap_or(0),
             is_defragmenting: value("etcd_disk_defrag_inflight") > Some(0),

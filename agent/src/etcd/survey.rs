@@ -8,8 +8,8 @@
 use crate::config::EtcdConfig;
 use crate::etcd::member::{self, MemberStatus, Probe, Survey};
 use futures::future::join_all;
-use holdfast_api::client::{Client, ClientConfig, ClientError, Member, Pem, Tls};
-use holdfast_api::etcdserverpb::{MemberListRequest, StatusResponse};
+use holdfast_api::client::{Client, ClientConfig, ClientError, Member, Pem, Roster, Tls};
+use holdfast_api::etcdserverpb::StatusResponse;
 use holdfast_policies::document::read_text;
 use std::borrow::Cow;
 use std::path::{Path, PathBuf};
@@ -49,16 +49,12 @@ pub fn connect(config: &EtcdConfig) -> Result<Client, ConnectError> {
 /// # Errors
 /// As [`connect`].
 pub fn connect_with_limit(config: &EtcdConfig, limit: usize) -> Result<Client, ConnectError> {
-    connect_to(config, config.endpoints.clone(), limit)
+    Ok(Client::lazy(ClientConfig { max_message_bytes: limit, ..client_config(config)? })?)
 }
 
-/// The same for other endpoints than the configured ones.
-pub(crate) fn connect_to(
-    config: &EtcdConfig,
-    endpoints: Vec<String>,
-    max_message_bytes: usize,
-) -> Result<Client, ConnectError> {
-    Ok(Client::lazy(ClientConfig { endpoints, max_message_bytes, ..client_config(config)? })?)
+/// The settings of [`connect`].
+pub(crate) fn settings(config: &EtcdConfig) -> Result<ClientConfig, ConnectError> {
+    Ok(ClientConfig { max_message_bytes: MESSAGE_LIMIT_BYTES, ..client_config(config)? })
 }
 
 /// The settings of such a client.
@@ -136,10 +132,9 @@ async fn split(client: &Client, probes: &[Probe]) -> Option<[String; 2]> {
         let mut others =
             answers.iter().filter(|(_, other)| other.leader_id != own.leader_id).peekable();
         if others.peek().is_some()
-            && let Ok(list) =
-                member.cluster().member_list(MemberListRequest { linearizable: false }).await
+            && let Ok(list) = Roster::ask(member, false).await
         {
-            let is_member = |id| list.get_ref().members.iter().any(|listed| listed.id == id);
+            let is_member = |id| list.members.iter().any(|listed| listed.id == id);
             if let Some((other, _)) = others.find(|(_, other)| !is_member(other.member_id)) {
                 return Some([member, other].map(|one| one.endpoint().to_owned()));
             }

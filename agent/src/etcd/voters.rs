@@ -1,26 +1,20 @@
 //! Finds the cluster's voters by MemberList, and collects their ballots. An agent is usually given
 //! only the endpoint of its own member.
-//!
-//! An advertised URL can lead anywhere. It counts only if the member there has the listed id, and
-//! the cluster and the leader of the configured member.
 
+use super::hash;
 use super::scrape::Scrape;
-use super::survey::{ConnectError, connect_to};
+use super::survey::{self, ConnectError};
 use super::vote::{self, Ballot};
-use super::{hash, survey};
 use crate::config::EtcdConfig;
-use futures::future::{join_all, select_ok};
-use holdfast_api::client::{Client, ClientError, Member};
-use holdfast_api::etcdserverpb::{self as proto, MemberListRequest, StatusResponse};
-use holdfast_restore::recover::client_urls;
+use futures::future::join_all;
+use holdfast_api::client::{Client, Member, Roster};
+use holdfast_api::etcdserverpb as proto;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// The passes of a vote. Under load, only a pass without writes shows a small difference.
 const VOTE_PASSES: usize = 64;
-/// The most URLs of one member that are tried.
-const MOST_URLS: usize = 4;
 
 /// A voter that has answered.
 #[derive(Clone)]
@@ -43,13 +37,6 @@ pub(crate) struct Voters {
     limit: Duration,
 }
 
-/// The voters that `member` knows.
-pub(crate) async fn list(member: &Member) -> Result<Vec<proto::Member>, ClientError> {
-    let answer = member.cluster().member_list(MemberListRequest { linearizable: false }).await;
-    let listed = member.check("MemberList", answer)?.members;
-    Ok(listed.into_iter().filter(|member| !member.is_learner).collect())
-}
-
 impl Voters {
     pub(crate) fn new(ids: Vec<u64>, reached: Vec<Voter>, limit: Duration) -> Voters {
         Voters { ids, reached, failures: Vec::new(), limit }
@@ -62,22 +49,31 @@ impl Voters {
         client: &Client,
         serving: &Member,
         limit: Duration,
-    ) -> Result<Voters, ClientError> {
-        let (listed, own) = (list(serving).await?, serving.status().await?);
+    ) -> Result<Voters, ConnectError> {
+        let (roster, own) = (Roster::ask(serving, false).await?, serving.status().await?);
+        let (settings, own_id) =
+            (survey::settings(config)?, own.header.unwrap_or_default().member_id);
+        let connect = async |voter: &proto::Member| {
+            if voter.id == own_id
+                && let Ok((member, _)) = roster.confirm(own_id, serving).await
+            {
+                return Ok(member);
+            }
+            let reaching = timeout(limit, roster.reach(voter, &settings, client.members())).await;
+            match reaching.map_err(|_| format!("no answer within {limit:?}"))? {
+                Ok((member, status)) if status.leader == own.leader => Ok(member),
+                Ok(_) => Err("it has another leader or none".to_owned()),
+                Err(unreached) => Err(unreached.to_string()),
+            }
+        };
         let reach = async |voter: &proto::Member| {
-            let header = own.header.unwrap_or_default();
-            let other = reach(config, client, voter, header.cluster_id, Some(own.leader));
-            let member = match header.member_id == voter.id {
-                true => Ok(Ok(serving.clone())),
-                false => timeout(limit, async { Ok(other.await?.0) }).await,
-            };
-            let member = member.unwrap_or_else(|_| Err(format!("no answer within {limit:?}")));
+            let member = connect(voter).await;
             let member = member.map_err(|reason| format!("member {:x}: {reason}", voter.id))?;
             Ok(Voter { id: voter.id, is_leader: voter.id == own.leader, member })
         };
-        let ids = listed.iter().map(|voter| voter.id).collect();
+        let ids = roster.voters().map(|voter| voter.id).collect();
         let mut voters = Voters::new(ids, Vec::new(), limit);
-        for found in join_all(listed.iter().map(reach)).await {
+        for found in join_all(roster.voters().map(reach)).await {
             match found {
                 Ok(voter) => voters.reached.push(voter),
                 Err(reason) => voters.failures.push(reason),
@@ -98,20 +94,19 @@ impl Voters {
 
     /// The endpoints of these members.
     pub(crate) fn endpoints(&self, ids: &[u64]) -> Vec<String> {
-        let wanted = self.reached.iter().filter(|voter| ids.contains(&voter.id));
-        wanted.map(|voter| voter.member.endpoint().to_owned()).collect()
+        self.members(ids).iter().map(|member| member.endpoint().to_owned()).collect()
     }
 
-    /// A client of these members.
-    pub(crate) fn connect(&self, config: &EtcdConfig, ids: &[u64]) -> Result<Client, ConnectError> {
-        connect_to(config, self.endpoints(ids), survey::MESSAGE_LIMIT_BYTES)
+    /// The connections to those of these members that were reached.
+    pub(crate) fn members(&self, ids: &[u64]) -> Vec<Member> {
+        let wanted = self.reached.iter().filter(|voter| ids.contains(&voter.id));
+        wanted.map(|voter| voter.member.clone()).collect()
     }
 
     /// The revision of a linearizable read.
     pub(crate) async fn revision(&self, id: u64) -> Option<i64> {
         let read = timeout(self.limit, self.get(id)?.member.linearizable_header()).await;
-        // A load balancer may have chosen another member by now.
-        read.ok()?.ok().filter(|header| header.member_id == id).map(|header| header.revision)
+        Some(read.ok()?.ok()?.revision)
     }
 
     /// When the process of each voter started, if it tells that.
@@ -172,41 +167,4 @@ impl Voters {
         }
         ballots
     }
-}
-
-/// The first URL at which a member answers, configured or advertised. `leader`: the one that it
-/// must name.
-pub(crate) async fn reach(
-    config: &EtcdConfig,
-    client: &Client,
-    voter: &proto::Member,
-    cluster_id: u64,
-    leader: Option<u64>,
-) -> Result<(Member, StatusResponse), String> {
-    let advertised = client_urls(voter).into_iter().take(MOST_URLS);
-    let mut urls = Vec::from_iter(client.members().iter().map(|one| one.endpoint().to_owned()));
-    urls.extend(advertised.filter(|url| client.member(url).is_err()));
-    let reason = std::cell::RefCell::new("none of its URLs leads to it".to_owned());
-    let attempt = async |url: &String| {
-        // A configured endpoint may be that of another member.
-        let fail =
-            |text: String| drop(client_urls(voter).contains(url).then(|| reason.replace(text)));
-        let member = match client.member(url) {
-            Ok(configured) => configured.clone(),
-            Err(_) => connect_to(config, vec![url.clone()], survey::MESSAGE_LIMIT_BYTES)
-                .map(|client| client.members()[0].clone())
-                .map_err(|error| fail(error.to_string()))?,
-        };
-        let status = member.status().await.map_err(|error| fail(error.to_string()))?;
-        let header = status.header.unwrap_or_default();
-        if (header.cluster_id, header.member_id) != (cluster_id, voter.id) {
-            return Err(());
-        }
-        let is_in_cluster = leader.is_none_or(|leader| status.leader == leader);
-        is_in_cluster
-            .then_some((member, status))
-            .ok_or_else(|| fail("it has another leader or none".into()))
-    };
-    let found = select_ok(urls.iter().map(|url| Box::pin(attempt(url)))).await;
-    found.map(|(first, _)| first).map_err(|()| reason.take())
 }

@@ -5,8 +5,8 @@
 use super::Log;
 use crate::etcd::failures;
 use crate::etcd::vote::{self, Ballot};
-use crate::etcd::voters::{self, Voters};
-use holdfast_api::client::{Client, Member};
+use crate::etcd::voters::Voters;
+use holdfast_api::client::{Client, Member, Roster};
 use std::time::Duration;
 
 /// How long a dead node may delay a new watch. The next comparison waits for longer.
@@ -16,8 +16,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) enum Source {
     /// Nothing speaks against it.
     Sound,
-    /// It differs from the members at these endpoints; empty: none of them answers.
-    Differs(Vec<String>),
+    /// It differs from these members; empty: none of them answers.
+    Differs(Vec<Member>),
 }
 
 impl Log<'_> {
@@ -38,9 +38,9 @@ impl Log<'_> {
         loop {
             tokio::time::sleep(self.context.config.timings.findings_poll).await;
             // The watch reports a member that is away.
-            let Ok(listed) = voters::list(watched).await else { continue };
+            let Ok(listed) = Roster::ask(watched, false).await else { continue };
             // Connections are kept, because each login is an entry in etcd's raft log.
-            if !listed.iter().map(|one| &one.id).eq(&voters.ids) {
+            if !listed.voters().map(|one| &one.id).eq(&voters.ids) {
                 let found = Voters::find(etcd, client, watched, etcd.dial_timeout).await;
                 voters = found.unwrap_or_default();
             }
@@ -71,7 +71,7 @@ impl Log<'_> {
         let best = vote::preferred(&ballots);
         let is_passed_over = ballots.iter().any(|ballot| ballot.id == id) && !best.contains(&id);
         match is_passed_over || self.is_outvoted(id) {
-            true => Source::Differs(voters.endpoints(&best)),
+            true => Source::Differs(voters.members(&best)),
             false => Source::Sound,
         }
     }

@@ -8,7 +8,6 @@ use super::source::Source;
 use super::{Incident, Log, OpenVault, Role};
 use crate::config::machine;
 use crate::etcd::continuity::{Continuity, HistoryEnd};
-use crate::etcd::survey::{MESSAGE_LIMIT_BYTES, connect_to};
 use crate::report::outage::Outage;
 use crate::report::state::ClusterMark;
 use holdfast_api::client::Client;
@@ -169,15 +168,13 @@ impl Log<'_> {
         client: &Client,
     ) -> Result<Continuity, LogError> {
         let (member, header) = client.serving().await?;
+        member.check_keys().await?;
         let own = end.ask(member).await?;
         if (matches!(own, Continuity::Differs(_)) || self.is_outvoted(header.member_id))
             && let Source::Differs(others) =
                 self.check_source(client, member, header.member_id).await
         {
-            if others.is_empty() {
-                return Err(LogError::Outvoted);
-            }
-            let others = connect_to(&self.context.config.etcd, others, MESSAGE_LIMIT_BYTES)?;
+            let others = Client::of(others).ok_or(LogError::Outvoted)?;
             return Ok(end.ask(others.serving().await?.0).await?);
         }
         Ok(own)

@@ -16,10 +16,10 @@ use super::source::Source;
 use super::term::End;
 use crate::etcd::continuity::{Continuity, compact_revision};
 use crate::etcd::leases;
-use crate::etcd::survey::{ConnectError, connect_to, connect_with_limit};
+use crate::etcd::survey::{ConnectError, connect_with_limit};
 use crate::report::outage::Outage;
 use futures::{FutureExt, Stream, StreamExt, stream};
-use holdfast_api::client::{ClientError, Member};
+use holdfast_api::client::{Client, ClientError, Member};
 use holdfast_api::etcdserverpb::watch_request::RequestUnion;
 use holdfast_api::etcdserverpb::{
     RangeRequest, ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse,
@@ -170,13 +170,10 @@ impl Recorder<'_> {
         let client = connect_with_limit(etcd, MESSAGE_LIMIT_BYTES)?;
         let others;
         let (mut member, mut header) = client.serving().await?;
-        if let Source::Differs(endpoints) =
-            log.check_source(&client, member, header.member_id).await
-        {
-            if endpoints.is_empty() {
-                return Err(Interruption::NoSoundMember);
-            }
-            others = connect_to(etcd, endpoints, MESSAGE_LIMIT_BYTES)?;
+        member.check_keys().await?;
+        if let Source::Differs(sound) = log.check_source(&client, member, header.member_id).await {
+            let sound = sound.into_iter().map(|member| member.with_limit(MESSAGE_LIMIT_BYTES));
+            others = Client::of(sound).ok_or(Interruption::NoSoundMember)?;
             (member, header) = others.serving().await?;
         }
         let mut differing = pin!(log.until_differing(&client, member, header.member_id));

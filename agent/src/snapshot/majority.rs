@@ -80,7 +80,7 @@ impl Round<'_> {
         let (etcd, client) = (&self.config.etcd, survey::connect(&self.config.etcd)?);
         let found = match tokio::time::timeout(etcd.dial_timeout, client.serving()).await {
             Ok(Ok((serving, _))) => Voters::find(etcd, &client, serving, etcd.dial_timeout).await,
-            Ok(Err(error)) => Err(error),
+            Ok(Err(error)) => Err(error.into()),
             Err(_) => Ok(Voters::unknown("no quorum has answered".to_owned())),
         };
         let voters = found.unwrap_or_else(|error| Voters::unknown(error.to_string()));
@@ -145,10 +145,8 @@ impl Round<'_> {
     pub(super) async fn connect(&self) -> Result<Client, RoundError> {
         let agreement = self.agreement().await?;
         let best = vote::preferred(&agreement.ballots);
-        Ok(match agreement.has_dissent() && !best.is_empty() {
-            true => agreement.voters.connect(&self.config.etcd, &best)?,
-            false => survey::connect(&self.config.etcd)?,
-        })
+        let best = Client::of(agreement.voters.members(&best)).filter(|_| agreement.has_dissent());
+        Ok(best.map_or_else(|| survey::connect(&self.config.etcd), Ok)?)
     }
 
     /// Compares the hash of `source` with that of a second member. Fails if `source` is outvoted.

@@ -4,7 +4,7 @@
 use super::take::MemberSnapshot;
 use super::{Round, RoundError};
 use crate::etcd::survey::client_config;
-use holdfast_api::etcdserverpb::MemberListRequest;
+use holdfast_api::client::Roster;
 use holdfast_restore::recover::leader::{self, Occupant};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
@@ -37,9 +37,8 @@ impl Round<'_> {
     }
 
     async fn answering_member(&self, facts: &Facts, taken: &MemberSnapshot) -> Option<String> {
-        let listed = taken.client.cluster().member_list(MemberListRequest::default()).await;
-        let members = listed.map(|list| list.into_inner().members).unwrap_or_default();
-        let mut own = Vec::from_iter(members.into_iter().flat_map(|member| member.client_urls));
+        let members = Roster::ask(taken.client.any(), false).await.map(|it| it.members);
+        let mut own = Vec::from_iter(members.into_iter().flatten().flat_map(|it| it.client_urls));
         own.extend(self.config.etcd.endpoints.iter().cloned());
         let tls = client_config(&self.config.etcd).ok().and_then(|client| client.tls);
         let found = leader::occupied(&facts.members, &own, tls.as_ref()).await;

@@ -264,6 +264,10 @@ impl Round<'_> {
         survey.failed.clone_from(&self.context.shared.lock().state.failed_members);
         let choice = member::choose(&survey)?;
         log_choice(&survey, &choice);
+        // Without a quorum, etcd 3.4 gives no list of members.
+        if survey.quorum_revision.is_some() {
+            client.member(&choice.endpoint)?.check_keys().await?;
+        }
         Ok(Target { client, survey, choice })
     }
 

@@ -10,7 +10,7 @@ use super::{Answer, End, READ_TIMEOUT, Running, state_url};
 use crate::context::Context;
 use crate::process::{child, end_with_parent};
 use crate::state::{Data, Peer};
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use holdfast_agent::config::EtcdConfig;
 use holdfast_agent::etcd::survey::connect;
 use holdfast_api::etcdserverpb::{AuthStatusRequest, StatusRequest};
@@ -35,6 +35,7 @@ const VERSIONS: std::ops::Range<[u16; 3]> = [3, 5, 12]..[3, 8, 0];
 const LOST_ENTRIES: &str = "Was the raft log corrupted, truncated, or lost?";
 /// After this time, an etcd that does not stop is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+const WATCH_EVERY: Duration = Duration::from_secs(10);
 /// A longer line of its log is passed on in parts.
 const MAX_LINE_BYTES: u64 = 1 << 16;
 
@@ -81,15 +82,37 @@ pub fn exec_server() -> anyhow::Result<()> {
     end_with_parent();
     let words: Vec<String> = serde_json::from_str(&command)?;
     let (program, flags) = words.split_first().context("no program")?;
-    // The flags have the values of etcd's variables, and etcd refuses to get both. The other
-    // variables may have the store's credentials.
-    let is_passed = |name: &str| match name.strip_prefix("ETCD_") {
-        Some(rest) => flag_of_variable(name).is_none() && !rest.starts_with("DISCOVERY"),
-        None => name.starts_with("GO") && !name.starts_with("GOOGLE") || name == "TZ",
-    };
-    let variables = std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_passed));
+    let variables = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    let (flags, variables) = settings_of_etcd(flags.to_vec(), variables);
     Err(Command::new(program).args(flags).env_clear().envs(variables).exec())
         .with_context(|| format!("cannot run {program}"))
+}
+
+/// etcd's flags and variables. `flags` have the values of all variables that the bundled server
+/// knows. Those go as variables again, because etcd ignores a variable that its version lacks, but
+/// ends at such a flag. It refuses to get both.
+fn settings_of_etcd(
+    mut flags: Vec<String>,
+    variables: impl Iterator<Item = (String, String)>,
+) -> (Vec<String>, Vec<(String, String)>) {
+    let is_passed = |(name, value): &(String, String)| {
+        let Some(flag) = flag_of_variable(name) else {
+            // Other variables may have the store's credentials.
+            return name.starts_with("ETCD_") && !name.starts_with("ETCD_DISCOVERY")
+                || name.starts_with("GO") && !name.starts_with("GOOGLE")
+                || name == "TZ";
+        };
+        let is_named = |word: &&String| {
+            word.starts_with('-') && word.trim_start_matches('-').split('=').next() == Some(&*flag)
+        };
+        let own = format!("--{flag}={value}");
+        let is_only = flags.iter().filter(is_named).eq([&own]);
+        flags.retain(|word| !is_only || *word != own);
+        is_only
+    };
+    let variables = variables.filter(is_passed).collect();
+    (flags, variables)
 }
 
 /// A running etcd.
@@ -134,11 +157,15 @@ pub(super) async fn serve(
         }
         status.update(|current| current.server = Some(Running::Upstream(upstream.clone())));
         status.serves_clients();
-        std::future::pending::<()>().await;
+        upstream.until_silent(context.settings.agent.etcd.hash_timeout).await;
     };
     let is_stopped = tokio::select! {
         _ = etcd.wait() => false,
-        () = started => false,
+        () = started => {
+            etcd.kill().await?;
+            pages.close().await;
+            bail!("etcd has given no answer for etcd.hashTimeout, and was killed");
+        }
         () = stop => true,
     };
     if let Some(pid) = etcd.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
@@ -155,7 +182,7 @@ pub(super) async fn serve(
 fn end(exit: ExitStatus, is_stopped: bool, cause: &str) -> End {
     use std::os::unix::process::ExitStatusExt;
     match (exit.code(), exit.signal()) {
-        (Some(0), _) if !is_stopped => End::Removed,
+        (Some(0), _) if !is_stopped => End::Rejected,
         (Some(0), _) => End::Stopped,
         // After an orderly stop, etcd sends itself the signal again.
         (_, Some(signal)) if is_stopped && signal == Signal::TERM.as_raw() => End::Stopped,
@@ -184,6 +211,17 @@ fn pass_log_on(log: impl Read) -> String {
 impl Upstream {
     async fn get(&self, url: &str, path: &str) -> Option<Vec<u8>> {
         Some(timeout(READ_TIMEOUT, self.peers.get(url, path)).await.ok()?.ok()?.to_vec())
+    }
+
+    /// Ends when its metrics have not answered for so long. The attempts are counted, since the
+    /// whole machine may have been paused.
+    async fn until_silent(&self, limit: Duration) {
+        let mut silent = Duration::ZERO;
+        while silent < limit {
+            sleep(WATCH_EVERY).await;
+            let answers = self.get(&self.metrics_url, "/metrics").await.is_some();
+            silent = if answers { Duration::ZERO } else { silent + WATCH_EVERY + READ_TIMEOUT };
+        }
     }
 
     /// Without a quorum.
@@ -248,6 +286,19 @@ pub(super) async fn alarms(etcd: &EtcdConfig) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_variable_stays_one_unless_a_flag_overrides_it() {
+        let flags = "--name=a --name b --experimental-initial-corrupt-check=true --log-level=warn";
+        let kept = [("ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK", "true"), ("ETCD_NEW", "1")];
+        let dropped = [("ETCD_NAME", "a"), ("ETCD_LOG_LEVEL", "info"), ("AWS_REGION", "x")];
+        let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
+        let flags = flags.split(' ').map(str::to_owned).collect();
+        let (flags, variables) =
+            settings_of_etcd(flags, kept.into_iter().chain(dropped).map(owned));
+        assert_eq!(flags.join(" "), "--name=a --name b --log-level=warn");
+        assert_eq!(variables, kept.map(owned));
+    }
 
     #[test]
     fn only_known_versions_are_supervised() {

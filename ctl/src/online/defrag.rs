@@ -11,84 +11,114 @@ use super::queue::wait_for_interrupt;
 use super::session::Call;
 use crate::failure::Failure;
 use crate::rolling::{self, LEFTOVER_ADVICE, Lock};
-use holdfast_api::client::{self, Client};
-use holdfast_api::etcdserverpb::{Member, MemberListRequest, StatusResponse};
+use futures::future::join_all;
+use holdfast_api::client::{Client, Member, Roster};
+use holdfast_api::etcdserverpb::StatusResponse;
 use holdfast_core::duration::GoDuration;
 use std::time::{Duration, Instant};
 
 /// Longer than a defragmentation may take: the only endpoint may be the member that works.
-const LOCK_TTL: Duration = Duration::from_secs(15 * 60);
+const LONG_LOCK_TTL: Duration = Duration::from_secs(15 * 60);
+const ONE_BY_ONE: &str = "to defragment all the same, use --endpoints without --cluster";
 
 pub(super) async fn defrag(call: &Call) -> Result<(), Failure> {
-    if !call.args.bool("exclusive") {
-        return defrag_each(call, None).await;
-    }
-    let say = |text| call.console.log(text);
-    let Some(lock) = Lock::acquire(&call.session()?.client, LOCK_TTL, &say).await? else {
+    let (members, voters, ttl) = if call.args.bool("cluster") {
+        let (ids, members) = voters(call).await?.into_iter().unzip();
+        (members, ids, Lock::TTL)
+    } else {
+        let at = |url: &String| Ok(call.client_at(url)?.any().clone());
+        let members = call.args.list("endpoints").iter().map(at).collect::<Result<_, Failure>>()?;
+        (members, Vec::new(), LONG_LOCK_TTL)
+    };
+    let members: Vec<Member> = members;
+    let Some(all) = Client::of(members.clone()).filter(|_| call.args.bool("exclusive")) else {
+        return defrag_each(call, &members, &voters, None).await;
+    };
+    let Some(lock) = Lock::acquire(&all, ttl, &|text| call.console.log(text)).await? else {
         return Err(Failure::error(
             "etcdserver: mvcc: database space exceeded, so there is no lock; run `holdfast reclaim`",
         ));
     };
     let outcome = tokio::select! {
-        outcome = defrag_each(call, Some(&lock)) => outcome,
+        outcome = defrag_each(call, &members, &voters, Some(&lock)) => outcome,
         () = wait_for_interrupt() => Err(Failure::error("interrupted")),
     };
     lock.release().await;
     outcome
 }
 
+/// All voters with their ids. Upstream's learners refuse the call.
+async fn voters(call: &Call) -> Result<Vec<(u64, Member)>, Failure> {
+    let (client, settings) = (call.session()?.client, call.settings()?);
+    let roster = Roster::ask(client.any(), true).await;
+    let roster =
+        roster.map_err(|error| Failure::error(format!("cannot list the members: {error}")))?;
+    for learner in roster.members.iter().filter(|member| member.is_learner) {
+        call.console.log(format!("Skipped member {:x}: it is a learner", learner.id));
+    }
+    let reach = async |voter| (voter, roster.reach(voter, &settings, &[]).await);
+    let (mut reached, mut others) = (Vec::new(), Vec::new());
+    for (voter, result) in join_all(roster.voters().map(reach)).await {
+        match result {
+            Ok((member, _)) => reached.push((voter.id, member)),
+            Err(why) => {
+                let state = if why.is_silent { "is down" } else { "is not known" };
+                others.push(format!("voting member {:x} {state}: {why}", voter.id));
+            }
+        }
+    }
+    match others.is_empty() {
+        true => Ok(reached),
+        false => Err(Failure::error(format!("{}; {ONE_BY_ONE}", others.join("; ")))),
+    }
+}
+
 /// The last steps before a member's defragmentation.
 async fn prepare(
     call: &Call,
     lock: Option<&Lock>,
-    member: &client::Member,
-    voters: &[Member],
+    member: &Member,
+    (members, voters): (&[Member], &[u64]),
 ) -> Result<(), String> {
+    for (other, id) in members.iter().zip(voters) {
+        if !rolling::is_healthy(other).await {
+            return Err(format!("voting member {id:x} is down; {ONE_BY_ONE}"));
+        }
+    }
     if lock.is_some_and(|lock| !lock.is_held()) {
         return Err("the lock is lost".to_owned());
     }
-    let ids = Vec::from_iter(voters.iter().map(|voter| voter.id));
-    if ids.len() > 1
-        && let Some(id) = rolling::move_leadership(member, &ids).await?
+    if voters.len() > 1
+        && let Some(id) = rolling::move_leadership(member, voters).await?
     {
         call.console.log(format!("Moved the leadership to member {id:x}"));
     }
     Ok(())
 }
 
-async fn defrag_each(call: &Call, lock: Option<&Lock>) -> Result<(), Failure> {
-    let mut endpoints = call.endpoints().await?;
-    let mut voters = Vec::new();
-    if call.args.bool("cluster") {
-        let session = call.session()?;
-        let listed = session.client.cluster().member_list(MemberListRequest::default()).await;
-        voters = session.check(listed)?.members;
-        for learner in voters.extract_if(.., |member| member.is_learner) {
-            // Upstream's learners refuse the call.
-            endpoints.retain(|url| !is_selective(call) || !learner.client_urls.contains(url));
-        }
-    }
+/// `voters`: with `--cluster`, the ids of the `members`.
+async fn defrag_each(
+    call: &Call,
+    members: &[Member],
+    voters: &[u64],
+    lock: Option<&Lock>,
+) -> Result<(), Failure> {
     let mut failed = false;
-    for endpoint in endpoints {
-        let client = call.client_at(&endpoint)?;
-        let needs_status = is_selective(call) || !voters.is_empty();
-        let status = if needs_status {
-            status_at(&client, &voters, &endpoint).await.map(Some)
-        } else {
-            Ok(None)
-        };
+    for (place, member) in members.iter().enumerate() {
+        // As etcdctl, it names an endpoint as that was typed.
+        let typed =
+            call.args.list("endpoints").into_iter().nth(place).filter(|_| voters.is_empty());
+        let endpoint = typed.unwrap_or_else(|| member.endpoint().to_owned());
+        let status =
+            if is_selective(call) { rolling::status(member).await.map(Some) } else { Ok(None) };
         if let Some(why) = status.iter().flatten().find_map(|it| reason_to_skip(call, it)) {
             call.console.line(format!("Skipped etcd member[{endpoint}]: {why}"))?;
             continue;
         }
         let mut outcome = match status {
-            Ok(_) => check_others(call, &voters, &endpoint).await,
+            Ok(_) => prepare(call, lock, member, (members, voters)).await,
             Err(why) => Err(why),
         };
-        let member = &client.members()[0];
-        if outcome.is_ok() {
-            outcome = prepare(call, lock, member, &voters).await;
-        }
         let start = Instant::now();
         let mut may_have_leftover = false;
         if outcome.is_ok() {
@@ -125,24 +155,6 @@ fn is_selective(call: &Call) -> bool {
     call.args.uint("min-free-bytes") > 0 || call.args.uint("min-free-percent") > 0
 }
 
-/// The status of the member with this endpoint. A URL such as etcd's default can lead to another.
-async fn status_at(
-    client: &Client,
-    voters: &[Member],
-    endpoint: &String,
-) -> Result<StatusResponse, String> {
-    let status = rolling::status(&client.members()[0]).await?;
-    let id = status.header.map_or(0, |header| header.member_id);
-    match voters.iter().find(|voter| voter.client_urls.contains(endpoint) && voter.id != id) {
-        Some(voter) => Err(format!(
-            "member {:x} advertises this URL, but it leads to member {id:x}; correct its \
-             --advertise-client-urls, or use --endpoints without --cluster",
-            voter.id
-        )),
-        None => Ok(status),
-    }
-}
-
 /// Why a member is not worth it.
 fn reason_to_skip(call: &Call, status: &StatusResponse) -> Option<String> {
     let size = status.db_size.unsigned_abs();
@@ -150,22 +162,4 @@ fn reason_to_skip(call: &Call, status: &StatusResponse) -> Option<String> {
     let share = size.saturating_mul(call.args.uint("min-free-percent")) / 100;
     let is_little = free < share.max(call.args.uint("min-free-bytes"));
     is_little.then(|| format!("only {free} of its {size} bytes are free"))
-}
-
-async fn check_others(call: &Call, voters: &[Member], endpoint: &String) -> Result<(), String> {
-    'voters: for voter in voters.iter().filter(|voter| !voter.client_urls.contains(endpoint)) {
-        for url in &voter.client_urls {
-            if let Ok(client) = call.client_at(url)
-                && status_at(&client, std::slice::from_ref(voter), url).await.is_ok()
-                && rolling::is_healthy(&client.members()[0]).await
-            {
-                continue 'voters;
-            }
-        }
-        return Err(format!(
-            "voting member {:x} is down; to defragment all the same, use --endpoints without --cluster",
-            voter.id
-        ));
-    }
-    Ok(())
 }

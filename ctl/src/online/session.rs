@@ -70,6 +70,15 @@ impl Call {
         Ok(config)
     }
 
+    /// How to reach the members at their own URLs, which may have TLS where the endpoints do not.
+    pub(super) fn settings(&self) -> Result<ClientConfig, Failure> {
+        let mut config = self.config(self.args.list("endpoints"))?;
+        if config.tls.is_none() && !self.args.text("cacert").is_empty() {
+            config.tls = self.tls(&["https://".to_owned()])?;
+        }
+        Ok(ClientConfig { allows_plain_urls: true, ..config })
+    }
+
     /// Sets the time limits, which are the same for all clusters.
     pub(super) fn set_times(&self, config: &mut ClientConfig) {
         config.connect_timeout = self.args.span("dial-timeout");

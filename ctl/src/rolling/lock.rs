@@ -16,8 +16,6 @@ use tonic::Status;
 
 const ID: i64 = i64::from_be_bytes(*b"hfdefrag");
 const RENEW_EVERY: Duration = Duration::from_secs(3);
-/// How long to wait for other runs.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The lock. It is renewed until it is dropped.
@@ -28,7 +26,12 @@ pub struct Lock {
 }
 
 impl Lock {
-    /// Waits for the lock. `None`: nobody has it, but etcd grants no lease during NOSPACE.
+    /// For a holder that renews it through all voters.
+    pub const TTL: Duration = Duration::from_secs(30);
+    /// How long to wait for other runs.
+    pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60 * 60);
+
+    /// Waits for the lock. `None`: etcd grants no lease during NOSPACE, and nobody renews one.
     ///
     /// # Errors
     /// etcd refuses, or another run keeps the lock for an hour.
@@ -38,7 +41,7 @@ impl Lock {
         say: &dyn Fn(String),
     ) -> Result<Option<Lock>, Status> {
         let (began, mut has_said) = (Instant::now(), false);
-        while began.elapsed() < WAIT_TIMEOUT {
+        while began.elapsed() < Lock::WAIT_TIMEOUT {
             let expiry = Arc::new(Mutex::new(Instant::now() + ttl));
             let request = LeaseGrantRequest { id: ID, ttl: ttl.as_secs().cast_signed() };
             match client.lease().lease_grant(request).await {
@@ -50,8 +53,9 @@ impl Lock {
                 Err(status) if status.message().contains("lease already exists") => {}
                 Err(status) if super::is_no_space(&status) => {
                     let request = LeaseTimeToLiveRequest { id: ID, keys: false };
-                    if client.lease().lease_time_to_live(request).await?.get_ref().granted_ttl <= 0
-                    {
+                    let lease = client.lease().lease_time_to_live(request).await?.into_inner();
+                    let idle = lease.granted_ttl - lease.ttl;
+                    if lease.granted_ttl <= 0 || idle > Lock::TTL.as_secs().cast_signed() {
                         return Ok(None);
                     }
                 }

@@ -2,24 +2,22 @@
 
 use std::fmt;
 
-use holdfast_api::client::{Client, ClientConfig, ClientError, Member as Endpoint};
+use holdfast_api::client::{Client, ClientError, Member as Endpoint, Roster};
 use holdfast_api::etcdserverpb::{
     HashKvRequest, HashKvResponse, Member, RangeRequest, StatusResponse,
 };
 
-use holdfast_core::ids;
-
 use super::narrator::Narrator;
 use super::plan::{display_name, is_same};
 use super::steps::passing;
-use super::{GrowError, GrowRequest, NewMember};
+use super::{GrowError, GrowRequest};
 use crate::support::text;
 
-/// A member that answered, and a client for it.
+/// A member that answered, and the connection to it.
 #[derive(Debug, Clone)]
 pub struct ReachableMember {
     name: String,
-    pub(super) client: Client,
+    pub(super) member: Endpoint,
 }
 
 /// What does not count as unhealthy.
@@ -71,53 +69,30 @@ impl fmt::Display for EqualHash {
     }
 }
 
-impl ReachableMember {
-    /// Its endpoint.
-    pub(super) fn member(&self) -> &Endpoint {
-        &self.client.members()[0]
-    }
-}
-
-/// Connects to a member and returns its status. Tries the URLs from the options, then those that
-/// the member advertises, then the first member's. An advertised URL can lead to another member
-/// (the default is `localhost`), so only an answer with the right member id counts.
+/// Connects to one of `all` members, and returns its status. The URLs from the options count as
+/// its own.
 pub(super) async fn reach(
-    config: &ClientConfig,
+    request: &GrowRequest,
+    all: &[Member],
     member: &Member,
-    wanted: &[NewMember],
 ) -> Result<(ReachableMember, StatusResponse), Problem> {
-    let name = display_name(member);
-    let given = wanted.iter().filter(|wanted| is_same(member, wanted));
-    let given = given.flat_map(|wanted| &wanted.client_urls);
-    let mut urls: Vec<&String> = Vec::new();
-    for url in given.chain(&member.client_urls).chain(&config.endpoints) {
-        if !urls.contains(&url) {
-            urls.push(url);
-        }
-    }
-    let (mut failures, mut may_pass) = (Vec::new(), false);
-    for url in urls {
-        let endpoints = vec![url.clone()];
-        let client = Client::lazy(ClientConfig { endpoints, ..config.clone() });
-        let client = client.map_err(|error| Problem::of(&name, error))?;
-        match client.members()[0].status().await {
-            Ok(status) => match status.header.as_ref().map(|header| header.member_id) {
-                Some(id) if id != member.id => {
-                    failures.push(format!("{url} is member {}", ids::hex(id)));
-                }
-                _ => return Ok((ReachableMember { name, client }, status)),
-            },
-            Err(error) => {
-                failures.push(error.to_string());
-                may_pass |= passing(error).is_ok();
-            }
-        }
-    }
+    let (name, mut member, mut settings) =
+        (display_name(member), member.clone(), request.client.clone());
+    let given = request.members.iter().filter(|wanted| is_same(&member, wanted));
+    let mut given = Vec::from_iter(given.flat_map(|wanted| wanted.client_urls.clone()));
+    settings.endpoints.extend(given.clone());
+    given.retain(|url| !member.client_urls.contains(url));
+    member.client_urls.splice(..0, given);
+    let unreached = match Roster::new(0, all.to_vec()).reach(&member, &settings, &[]).await {
+        Ok((member, status)) => return Ok((ReachableMember { name, member }, status)),
+        Err(unreached) => unreached,
+    };
     let reason = format!(
-        "cannot reach member {name} ({}): its --advertise-client-urls must work from this machine; \
-         otherwise give its URL with --endpoints, or with --client-url {name}=URL if it is being added",
-        failures.join("; ")
+        "cannot reach member {name} ({unreached}): its --advertise-client-urls must work from this machine; \
+         otherwise give its URL with --endpoints, or with --client-url {name}=URL if it is being added"
     );
+    let may_pass = |error: ClientError| !error.is_other_member() && passing(error).is_ok();
+    let may_pass = unreached.errors.into_iter().any(may_pass);
     Err(if may_pass { Problem::Passing(reason) } else { Problem::Lasting(reason) })
 }
 
@@ -139,7 +114,7 @@ pub(super) async fn check_members(
             return Err(Problem::Passing(format!("voter {name} was added but never started")));
         }
         narrator.waiting_for(format!("an answer from member {name}"));
-        let (one, status) = reach(&request.client, member, &request.members).await?;
+        let (one, status) = reach(request, members, member).await?;
         let is_tolerated = |error: &str| {
             error.contains("no leader")
                 || tolerance.no_space && error.contains("NOSPACE")
@@ -155,8 +130,8 @@ pub(super) async fn check_members(
         leader = status.leader;
         let read =
             RangeRequest { key: b"\0".to_vec(), count_only: true, ..RangeRequest::default() };
-        let answer = one.member().kv().range(read).await;
-        one.member().check("Range", answer).map_err(|error| Problem::of(&name, error))?;
+        let answer = one.member.kv().range(read).await;
+        one.member.check("Range", answer).map_err(|error| Problem::of(&name, error))?;
         reachable.push(one);
     }
     Ok(reachable)
@@ -200,7 +175,8 @@ pub(super) async fn compare_data(
 
 /// Whether two members have the same HashKV; `None` if they cannot be compared.
 pub(crate) async fn have_equal_data(clients: [Client; 2]) -> Option<bool> {
-    let both = clients.map(|client| ReachableMember { name: String::new(), client });
+    let both =
+        clients.map(|client| ReachableMember { name: String::new(), member: client.any().clone() });
     // A compaction may come between the two answers.
     for _ in 0..3 {
         match compare_data(&both).await {
@@ -219,8 +195,8 @@ async fn request_hashes(
 ) -> Result<Vec<HashKvResponse>, ClientError> {
     let mut answers = Vec::with_capacity(reachable.len());
     for one in reachable {
-        let answer = one.member().maintenance().hash_kv(HashKvRequest { revision }).await;
-        answers.push(one.member().check("HashKV", answer)?);
+        let answer = one.member.maintenance().hash_kv(HashKvRequest { revision }).await;
+        answers.push(one.member.check("HashKV", answer)?);
     }
     Ok(answers)
 }

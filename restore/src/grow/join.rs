@@ -13,8 +13,8 @@ use std::fs::File;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast_api::client::{Client, ClientConfig};
-use holdfast_api::etcdserverpb::{Member, MemberListRequest, StatusResponse};
+use holdfast_api::client::{Client, ClientConfig, Roster};
+use holdfast_api::etcdserverpb::{Member, StatusResponse};
 use holdfast_core::bootstrap::MemberDirs;
 use holdfast_core::ids;
 use holdfast_core::versions::{V3_5, is_before};
@@ -73,10 +73,8 @@ impl Join {
                 _ => error,
             })?;
             // Not linearizable: the cluster may need this very member for its quorum.
-            let request_list = MemberListRequest { linearizable: false };
-            let listed =
-                client.check("MemberList", client.cluster().member_list(request_list).await)?;
-            let cluster_id = listed.header.map_or(0, |header| header.cluster_id);
+            let listed = Roster::ask(client.any(), false).await?;
+            let cluster_id = listed.cluster_id;
             let steps = Steps::new(&request, client.clone(), narrator);
             let statuses = steps.statuses(&listed.members).await;
             check_versions(&statuses).map_err(refuse)?;

@@ -125,10 +125,9 @@ impl<'a> Steps<'a> {
 
     /// The statuses of the voters that answer.
     pub(super) async fn statuses(&self, all: &[Member]) -> Vec<StatusResponse> {
-        let (config, wanted) = (&self.request.client, &self.request.members);
         let asked = all.iter().filter(|member| !member.is_learner);
         let asked =
-            asked.map(|member| timeout(STATUS_WITHIN, health::reach(config, member, wanted)));
+            asked.map(|member| timeout(STATUS_WITHIN, health::reach(self.request, all, member)));
         let answers = join_all(asked).await.into_iter().flatten().flatten();
         answers.map(|(_, status)| status).collect()
     }
@@ -283,9 +282,11 @@ impl<'a> Steps<'a> {
         let (short, long) =
             (self.wait(reach_within(given)), self.wait(self.request.deadlines.catch_up));
         let name = wanted.name.clone();
-        while let (learner @ Member { is_learner: true, .. }, _) = self.find(wanted, id).await? {
+        while let (learner @ Member { is_learner: true, .. }, voters) =
+            self.find(wanted, id).await?
+        {
             self.narrator.waiting_for(format!("an answer at the client URL of {name}"));
-            let answer = health::reach(&self.request.client, &learner, &self.request.members).await;
+            let answer = health::reach(self.request, &voters, &learner).await;
             let reason = match answer {
                 Ok(_) => break,
                 // Upstream's learners refuse a login.
@@ -309,8 +310,8 @@ impl<'a> Steps<'a> {
     async fn leader(&self, voters: &[Member]) -> Option<Client> {
         let id = self.client.serving().await.ok()?.0.status().await.ok()?.leader;
         let leader = voters.iter().find(|voter| voter.id == id)?;
-        let reachable = health::reach(&self.request.client, leader, &self.request.members);
-        Some(reachable.await.ok()?.0.client)
+        let reachable = health::reach(self.request, voters, leader);
+        Client::of([reachable.await.ok()?.0.member])
     }
 
     pub(super) async fn promote(&self, wanted: &NewMember, id: u64) -> Result<(), GrowError> {
@@ -325,7 +326,7 @@ impl<'a> Steps<'a> {
             let answer = client.cluster().member_promote(MemberPromoteRequest { id }).await;
             let Err(error) = client.check("MemberPromote", answer) else { break };
             let last = passing(error)?;
-            if let Some((applied, of)) = self.progress(&learner).await
+            if let Some((applied, of)) = self.progress(&learner, &voters).await
                 && applied > reported
             {
                 reported = applied;
@@ -338,8 +339,8 @@ impl<'a> Steps<'a> {
     }
 
     /// The applied raft index of a learner and of the member that we are connected to.
-    async fn progress(&self, learner: &Member) -> Option<(u64, u64)> {
-        let reachable = health::reach(&self.request.client, learner, &self.request.members);
+    async fn progress(&self, learner: &Member, voters: &[Member]) -> Option<(u64, u64)> {
+        let reachable = health::reach(self.request, voters, learner);
         let learner = reachable.await.ok()?.1.raft_applied_index;
         let ours = self.client.serving().await.ok()?.0.status().await.ok()?.raft_applied_index;
         Some((learner, ours))
@@ -388,7 +389,7 @@ impl<'a> Steps<'a> {
                     .await?;
             }
             // A member reports the alarm until it has applied its end.
-            join_all(reachable.iter().map(|one| one.member().linearizable_header())).await;
+            join_all(reachable.iter().map(|one| one.member.linearizable_header())).await;
         }
         Ok(true)
     }

@@ -37,6 +37,9 @@ pub use recover::{Recovered, recover};
 use crate::support::{label, text};
 pub(crate) use place::free_name;
 
+/// About a minute.
+const JOURNAL_LOCK_ATTEMPTS: u32 = 3000;
+
 /// A locked directory in which the new member is built. If this is dropped, [`recover`] removes the
 /// directory.
 #[derive(Debug)]
@@ -118,8 +121,10 @@ impl Workspace {
     /// # Errors
     /// See [`SwapError`].
     pub fn prepare(place: &Place, ops: &mut dyn DirectoryOps) -> Result<Workspace, SwapError> {
+        let _journal = lock_journal(place)?;
         place.check_not_running()?;
         if exists(&place.build_dir) {
+            lock_build_dir(place)?;
             return Err(SwapError::NotOurs(place.build_dir.clone()));
         }
         let mut journal = Journal::read(&place.journal_path())?;
@@ -156,6 +161,7 @@ impl Workspace {
         now_ms: i64,
     ) -> Result<Option<PathBuf>, SwapError> {
         let place = &self.place;
+        let _journal = lock_journal(place)?;
         place.check_not_running()?;
         let log = self.move_log_out(ops, now_ms)?;
         self.set_owner(log.as_ref())?;
@@ -299,6 +305,19 @@ pub(crate) fn forget_last(place: &Place, ops: &mut dyn DirectoryOps) -> Result<(
 struct BuildLock {
     /// `None`: the file system has no locks.
     _file: Option<holdfast_bolt::LockedFile>,
+}
+
+/// Keeps other processes from the journal, by a lock on its folder. They hold it for a few steps.
+fn lock_journal(place: &Place) -> Result<Option<holdfast_bolt::LockedFile>, SwapError> {
+    let folder = place.journal_path().parent().map(Path::to_owned).unwrap_or_default();
+    for _ in 0..JOURNAL_LOCK_ATTEMPTS {
+        match File::open(&folder).and_then(holdfast_bolt::LockedFile::exclusive) {
+            Ok(None) => std::thread::sleep(std::time::Duration::from_millis(20)),
+            // The folder may not exist yet, and its file system may have no locks.
+            locked => return Ok(locked.ok().flatten()),
+        }
+    }
+    Err(SwapError::Busy(folder))
 }
 
 /// Locks the build directory, if it exists.

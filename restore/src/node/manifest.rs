@@ -1,7 +1,8 @@
 //! Reads the manifest of an etcd that kubelet runs as a static pod, as kubeadm writes it: the
 //! member's flags, its image, and its directories on the host.
 
-use std::fs;
+use std::fs::File;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -40,11 +41,11 @@ impl EtcdManifest {
     /// [`BadManifest`].
     pub fn read(path: &Path) -> Result<EtcdManifest, BadManifest> {
         let bad = |reason: String| BadManifest { path: path.to_owned(), reason };
-        let length = fs::metadata(path).map_err(|error| bad(error.to_string()))?.len();
-        if length > MAX_BYTES {
-            return Err(bad(format!("it is too large ({length} bytes)")));
+        let mut bytes = Vec::new();
+        let read = File::open(path).and_then(|it| it.take(MAX_BYTES + 1).read_to_end(&mut bytes));
+        if read.map_err(|error| bad(error.to_string()))? as u64 > MAX_BYTES {
+            return Err(bad("it is too large (over 64 KiB)".to_owned()));
         }
-        let bytes = fs::read(path).map_err(|error| bad(error.to_string()))?;
         EtcdManifest::parse(path, &bytes).map_err(bad)
     }
 

@@ -2,6 +2,7 @@
 
 pub(super) mod addresses;
 pub mod leader;
+mod others;
 pub(super) mod probe;
 pub mod services;
 pub(super) mod settings;

@@ -4,16 +4,18 @@
 //! [`Client::connect`] checks the configuration, reads the certificates, and makes sure that at
 //! least one endpoint answers and the login works. The stubs of a [`Client`] use the first endpoint
 //! that serves; those of a [`Member`] use one endpoint only, which most Maintenance calls
-//! need.
+//! need. A [`Roster`] gives the connection to a certain member.
 
 mod choice;
 mod config;
 mod error;
 mod fault;
+mod identity;
 mod login;
 mod mark;
 #[doc(hidden)]
 pub mod probe;
+mod roster;
 mod route;
 mod socket;
 mod tls;
@@ -22,6 +24,7 @@ mod transport;
 pub use config::{ClientConfig, Credentials, DEFAULT_MAX_MESSAGE_BYTES, Pem, Tls};
 pub use error::ClientError;
 pub use mark::Mark;
+pub use roster::{Roster, Unreached};
 pub use socket::MOST_SOCKET_PATH_BYTES;
 pub use tls::{check_server_name, server_verifier};
 pub use transport::Transport;
@@ -32,7 +35,9 @@ use crate::etcdserverpb::kv_client::KvClient;
 use crate::etcdserverpb::lease_client::LeaseClient;
 use crate::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::etcdserverpb::watch_client::WatchClient;
-use crate::etcdserverpb::{RangeRequest, ResponseHeader, StatusRequest, StatusResponse};
+use crate::etcdserverpb::{
+    Compare, RangeRequest, ResponseHeader, StatusRequest, StatusResponse, TxnRequest,
+};
 use crate::holdfast::records_client::RecordsClient;
 use login::Login;
 use route::Route;
@@ -104,6 +109,20 @@ impl Client {
         };
         let members = routes.iter().map(|route| member(Arc::from([route.clone()]))).collect();
         Ok(Client { any: member(routes.into()), members, login })
+    }
+
+    /// A client of these connections; `None` if there are none.
+    pub fn of(members: impl IntoIterator<Item = Member>) -> Option<Client> {
+        let members: Arc<[Member]> = members.into_iter().collect();
+        let (first, others) = members.split_first()?;
+        let transport = first.transport.with(others.iter().map(|other| &other.transport));
+        let any = Member { endpoint: transport.names(), transport, ..*first };
+        Some(Client { any, members, login: None })
+    }
+
+    /// The connection to whichever endpoint serves.
+    pub fn any(&self) -> &Member {
+        &self.any
     }
 
     /// One client per endpoint, in the configured order.
@@ -205,6 +224,45 @@ impl Member {
     /// The endpoint's URL. The member inside a [`Client`] has all of them.
     pub fn endpoint(&self) -> &str {
         &self.endpoint
+    }
+
+    /// The same connection, on which an answer of any other member is an error. A cluster id of 0
+    /// is not compared.
+    #[must_use]
+    pub fn only(&self, cluster_id: u64, member_id: u64) -> Member {
+        let transport = self.transport.only(identity::Identity { cluster_id, member_id });
+        Member { transport, ..self.clone() }
+    }
+
+    /// The same for answers of up to so many bytes.
+    #[must_use]
+    pub fn with_limit(self, max_message_bytes: usize) -> Member {
+        Member { max_message_bytes, ..self }
+    }
+
+    /// The same, where each call may take as long as one that reads a whole database.
+    #[must_use]
+    pub fn patient(&self) -> Member {
+        Member { transport: self.transport.patient(), ..self.clone() }
+    }
+
+    /// Checks that its keys are etcd's own. etcd refuses the empty key, which a proxy with a
+    /// namespace makes into its prefix.
+    ///
+    /// # Errors
+    /// They are not, or it does not answer.
+    pub async fn check_keys(&self) -> Result<(), ClientError> {
+        match Roster::ask(self, false).await {
+            Err(ClientError::Proxy { .. }) => {}
+            Err(error) if error.is_temporary() => return Err(error),
+            _ => return Ok(()),
+        }
+        let request = TxnRequest { compare: vec![Compare::default()], ..TxnRequest::default() };
+        match self.check("Txn", self.kv().txn(request).await) {
+            Ok(_) => Err(ClientError::Namespace { endpoint: self.endpoint.clone() }),
+            Err(error) if error.code() == Some(Code::InvalidArgument) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Keys and values.

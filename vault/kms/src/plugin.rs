@@ -61,6 +61,8 @@ impl Plugin {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
+        let at = &self.endpoint;
+        let wait = tracing::warn_span!(parent: None, "wait", what = "the KMS plugin", at, answered = false);
         let end = Instant::now() + self.timeout;
         let mut last = "no response".to_owned();
         loop {
@@ -68,7 +70,10 @@ impl Plugin {
                 return Err(self.unavailable(&last));
             };
             let status = match result {
-                Ok(answer) => return Ok(answer.into_inner()),
+                Ok(answer) => {
+                    wait.record("answered", true);
+                    return Ok(answer.into_inner());
+                }
                 Err(status) => status,
             };
             match status.code() {

@@ -26,7 +26,7 @@ use crate::chain::{Chain, ChainError};
 use crate::data::log::Log;
 use crate::data::vault::Vault;
 use crate::open::relief::superseded::delete_stale_marks;
-use crate::store::{ABANDONED_MS, Deletions, ObjectInfo, StoreError};
+use crate::store::{ABANDONED_MS, Deletions, ObjectInfo, StoreError, with_reserve};
 use bytes::Bytes;
 use expiry::Expiry;
 use facts::{Facts, spared, verdicts};
@@ -187,8 +187,15 @@ impl Vault {
     }
 
     /// Sweeps what is due, then forgets and condemns in one commit.
-    #[crate::boxed]
     pub async fn prune(&mut self, options: &PruneOptions) -> Result<PruneReport, ChainError> {
+        with_reserve(self.sweep_and_record(options)).await
+    }
+
+    #[crate::boxed]
+    async fn sweep_and_record(
+        &mut self,
+        options: &PruneOptions,
+    ) -> Result<PruneReport, ChainError> {
         // Read the chain twice: first for the newest head's number in the hint, then again because
         // the head must be read after the clocks. An older head would harm nothing: condemned
         // objects never come back, and every commit is made from the newest head.

@@ -2,10 +2,11 @@
 //!
 //! object_store drops the storage class, so a layer below it reads the responses too.
 
+use super::silence::Impatient;
 use async_trait::async_trait;
 use object_store::ClientOptions;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
+    HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService,
 };
 use serde::Deserialize;
 use std::collections::HashMap;
@@ -148,11 +149,11 @@ fn sign_of_head(response: &HttpResponse) -> Option<Sign> {
 /// Makes HTTP clients that put the signs of listings into these [`Signs`], and the sign of a HEAD
 /// into the extensions of its response.
 #[derive(Debug)]
-pub(super) struct SignReader(pub(super) Arc<Signs>);
+pub(super) struct SignReader(pub(super) Arc<Signs>, pub(super) Impatient);
 
 impl HttpConnector for SignReader {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let inner = ReqwestConnector::default().connect(options)?;
+        let inner = self.1.connect(options)?;
         Ok(HttpClient::new(Client { inner, signs: self.0.clone() }))
     }
 }

@@ -2,6 +2,7 @@
 
 use super::archive::{SignReader, Signs};
 use super::connection::Connection;
+use super::silence::{AZURE_LIMIT, Impatient};
 use super::{Environment, StoreError, error, http};
 use object_store::azure::{AzureConfigKey as Key, MicrosoftAzureBuilder};
 use std::sync::Arc;
@@ -22,7 +23,7 @@ pub(super) fn connect(
     }
     let server = endpoint.or_else(|| builder.get_config_value(&Key::AccountName));
     let signs = Arc::<Signs>::default();
-    let builder = builder.with_http_connector(SignReader(signs.clone()));
+    let builder = builder.with_http_connector(SignReader(signs.clone(), Impatient(AZURE_LIMIT)));
     let client = builder.with_container_name(container).build().map_err(|cause| {
         let cause = error::brief(&cause);
         let detail = format!("{cause}; check AZURE_STORAGE_ACCOUNT and AZURE_STORAGE_KEY");

@@ -11,7 +11,7 @@
 //! again.
 
 use crate::format::ROOT_NAME;
-use crate::store::ownership;
+use crate::store::{ownership, reserve};
 use async_trait::async_trait;
 use futures::FutureExt;
 use futures::stream::BoxStream;
@@ -67,10 +67,12 @@ impl Directory {
         Ok(())
     }
 
-    fn begin(&self, location: &Name) -> Result<Staged> {
+    fn begin(&self, location: &Name, keeps_reserve: bool) -> Result<Staged> {
         self.check_mounted(location)?;
         let place = self.files.path_to_filesystem(location)?;
-        Staged::begin(place, self.link).map_err(failed)
+        let mut staged = Staged::begin(place, self.link).map_err(failed)?;
+        staged.keeps_reserve = keeps_reserve;
+        Ok(staged)
     }
 }
 
@@ -88,9 +90,9 @@ impl ObjectStore for Directory {
         payload: PutPayload,
         options: PutOptions,
     ) -> Result<PutResult> {
-        let (this, location) = (self.clone(), location.clone());
+        let (this, location, keeps_reserve) = (self.clone(), location.clone(), reserve::is_kept());
         blocking(move || {
-            let staged = this.begin(&location)?;
+            let staged = this.begin(&location, keeps_reserve)?;
             staged.write(0, &payload).map_err(failed)?;
             match options.mode {
                 PutMode::Create => staged.create(&location),
@@ -109,8 +111,8 @@ impl ObjectStore for Directory {
         location: &Name,
         _: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        let (this, location) = (self.clone(), location.clone());
-        let staged = blocking(move || this.begin(&location)).await?;
+        let (this, location, keeps_reserve) = (self.clone(), location.clone(), reserve::is_kept());
+        let staged = blocking(move || this.begin(&location, keeps_reserve)).await?;
         Ok(Box::new(Parts { staged: Some(Arc::new(staged)), offset: 0 }))
     }
 
@@ -159,6 +161,7 @@ struct Staged {
     path: PathBuf,
     place: PathBuf,
     link: Link,
+    keeps_reserve: bool,
     /// Removed or renamed. After that, `path` may belong to another writer.
     gone: AtomicBool,
 }
@@ -175,7 +178,7 @@ impl Staged {
                 Ok(file) => {
                     let adopted = ownership::adopt(&file, &folder);
                     let (file, gone) = (RwLock::new(Some(file)), AtomicBool::new(false));
-                    let staged = Staged { file, path, place, link, gone };
+                    let staged = Staged { file, path, place, link, keeps_reserve: true, gone };
                     return adopted.map(|()| staged);
                 }
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => number += 1,
@@ -202,7 +205,9 @@ impl Staged {
     /// Syncs and closes the file.
     fn close(&self) -> io::Result<()> {
         let file = self.file.write().unwrap_or_else(PoisonError::into_inner).take();
-        file.ok_or_else(ended)?.sync_all()
+        let file = file.ok_or_else(ended)?;
+        file.sync_all()?;
+        if self.keeps_reserve { reserve::check(&file) } else { Ok(()) }
     }
 
     /// Gives the file its name if no object has it.

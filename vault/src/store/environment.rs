@@ -214,7 +214,11 @@ impl Environment {
         let own = self.variables.iter().filter_map(|(name, value)| {
             Some((name.strip_prefix(&prefix)?.to_owned(), value.clone()))
         });
-        let own = Environment::new(own, self.home.clone());
+        let mut own = Environment::new(own, self.home.clone());
+        // The default profile may name the vault's server, which must not get the replica's keys.
+        if own.get("AWS_ACCESS_KEY_ID").is_some() && own.get("AWS_PROFILE").is_none() {
+            own.variables.insert(s3::IGNORES_PROFILE_SERVER.to_owned(), "true".to_owned());
+        }
         let shared = self.get(CA_FILE).map(|file| (CA_FILE.to_owned(), file.to_owned()));
         if own.is_empty() { self } else { own.or(Environment::new(shared, None)) }
     }

@@ -2,6 +2,7 @@
 
 use super::connection::Connection;
 use super::environment::read_file;
+use super::silence::{Impatient, LIMIT};
 use super::{Environment, StoreError, error, http};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use serde::Deserialize;
@@ -32,7 +33,7 @@ pub(super) fn connect(bucket: &str, environment: &Environment) -> Result<Connect
     for (key, value) in environment.settings("GOOGLE_") {
         builder = builder.with_config(key, value);
     }
-    let client = builder.with_bucket_name(bucket).build().map_err(|cause| {
+    let client = builder.with_http_connector(Impatient(LIMIT)).with_bucket_name(bucket).build().map_err(|cause| {
         let detail = match unsupported_type(environment) {
             Some(kind) => format!(
                 "Google credentials of the type {kind:?} are not supported; use the key file of a \

@@ -18,7 +18,7 @@ pub(super) fn client_options(
     let mut options = ClientOptions::new()
         .with_allow_http(is_plain(endpoint))
         .with_pool_max_idle_per_host(IDLE_CONNECTIONS)
-        .with_timeout(Duration::from_secs(120))
+        .with_timeout_disabled()
         .with_connect_timeout(Duration::from_secs(10));
     // The TLS library reads the process's own variable.
     let is_known = std::env::var(CA_FILE).ok().as_deref() == environment.get(CA_FILE);

@@ -12,11 +12,10 @@ use super::archive::{SignReader, Signs};
 use super::environment::is_hidden;
 use super::error::{classify, shorten};
 use super::error_response::ErrorResponse;
+use super::silence::{Impatient, LIMIT};
 use super::{Environment, StoreError, error, http};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, AwsAuthorizer};
-use object_store::client::{
-    HttpClient, HttpConnector, HttpRequest, HttpResponse, ReqwestConnector,
-};
+use object_store::client::{HttpClient, HttpConnector, HttpRequest, HttpResponse};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use checksums::Checksums;
@@ -35,12 +34,15 @@ use zeroize::Zeroizing;
 const MAX_PAGE_BYTES: usize = 8 << 20;
 /// Variables with the server's URL; the first one that is set is used.
 pub(super) const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
-/// Variables that provide credentials without a key.
-const PROVIDERS: [&str; 3] = [
-    "AWS_WEB_IDENTITY_TOKEN_FILE",
-    "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
-    "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+/// The ways to get credentials without a key, each with the variable that it needs besides.
+const PROVIDERS: [(&str, &str); 3] = [
+    ("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"),
+    ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"),
+    ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"),
 ];
+/// If it is `true`, the profile's server does not count.
+pub(super) const IGNORES_PROFILE_SERVER: &str = "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS";
+const CA_BUNDLE: &str = "AWS_CA_BUNDLE";
 
 /// What a signature encodes in a key.
 const IN_KEY: &AsciiSet =
@@ -85,8 +87,12 @@ pub(super) fn connect(bucket: &str, environment: &Environment) -> Result<Bucket,
     let mut endpoint = ENDPOINTS
         .into_iter()
         .find_map(|name| Some((name.to_owned(), environment.get(name)?.to_owned())));
+    let mut authorities = environment.clone();
     for (name, value) in settings_of_profile(environment)? {
-        if name == ENDPOINTS[1] {
+        if name == CA_BUNDLE {
+            authorities =
+                authorities.or(Environment::new([(name.into(), value.to_string())], None));
+        } else if name == ENDPOINTS[1] {
             endpoint = Some(("endpoint_url in ~/.aws/config".to_owned(), value.to_string()));
         } else if let Ok(key) = name.to_ascii_lowercase().parse() {
             builder = builder.with_config(key, &*value);
@@ -100,10 +106,10 @@ pub(super) fn connect(bucket: &str, environment: &Environment) -> Result<Bucket,
         check_endpoint(name, url)?;
     }
     let endpoint = endpoint.map(|(_, url)| url);
-    let options = http::client_options(environment, endpoint.as_deref(), Some("AWS_CA_BUNDLE"))?;
+    let options = http::client_options(&authorities, endpoint.as_deref(), Some(CA_BUNDLE))?;
     let signs = Arc::<Signs>::default();
     let mut builder = builder
-        .with_http_connector(SignReader(signs.clone()))
+        .with_http_connector(SignReader(signs.clone(), Impatient(LIMIT)))
         .with_bucket_name(bucket)
         .with_client_options(options.clone())
         .with_virtual_hosted_style_request(hosted)
@@ -117,7 +123,7 @@ pub(super) fn connect(bucket: &str, environment: &Environment) -> Result<Bucket,
     let place = place(bucket, endpoint.as_deref(), &region, hosted);
     let url = Url::parse(&place)
         .map_err(|error| wrong(format!("the bucket's URL is not valid: {error}")))?;
-    let client = ReqwestConnector::default().connect(&options);
+    let client = Impatient(LIMIT).connect(&options);
     let client = client.map_err(|error| wrong(error::brief(&error)))?;
     let (checksums, s3) =
         Checksums::new(builder).map_err(|error| wrong(client_error(environment, &error)))?;
@@ -173,26 +179,44 @@ fn profile_files(environment: &Environment) -> [Option<PathBuf>; 2] {
 }
 
 /// What the profile in ~/.aws adds to the environment, by the names of variables. If the
-/// credentials come from elsewhere, that is only its region.
+/// credentials come from elsewhere, that is only where the server is.
 fn settings_of_profile(
     environment: &Environment,
 ) -> Result<Vec<(&'static str, Zeroizing<String>)>, StoreError> {
     let has = |names: &[&str]| names.iter().any(|name| environment.get(name).is_some());
     let wanted = environment.get("AWS_PROFILE").or_else(|| environment.get("AWS_DEFAULT_PROFILE"));
     let profile = Profile::read(&profile_files(environment), wanted);
-    let has_login = has(&["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"]) || has(&PROVIDERS);
-    let logs_in =
-        !has_login && profile.logs_in().map_err(|detail| StoreError::Configuration { detail })?;
+    let wrong = |detail| StoreError::Configuration { detail };
+    let has_login = has(&["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"])
+        || PROVIDERS.iter().any(|(name, other)| has(&[name]) && has(&[other]));
+    let logs_in = !has_login && profile.logs_in().map_err(wrong)?;
+    // object_store would go on to the machine's own role.
+    if let Some((name, other)) = PROVIDERS.iter().find(|(name, _)| has(&[name]))
+        && !(has_login || logs_in)
+    {
+        return Err(wrong(format!("{name} is set, but {other} is not: set both, or give keys")));
+    }
+    let ignores =
+        environment.get(IGNORES_PROFILE_SERVER).or(profile.get("ignore_configured_endpoint_urls"));
+    let server = match has(&ENDPOINTS) || ignores.is_some_and(|it| it.eq_ignore_ascii_case("true"))
+    {
+        true => None,
+        false => profile.server().map_err(wrong)?,
+    };
+    let login = |setting| profile.get(setting).filter(|_| logs_in);
     let settings = [
-        ("AWS_ACCESS_KEY_ID", "aws_access_key_id", logs_in),
-        ("AWS_SECRET_ACCESS_KEY", "aws_secret_access_key", logs_in),
-        ("AWS_SESSION_TOKEN", "aws_session_token", logs_in),
-        (ENDPOINTS[1], "endpoint_url", logs_in && !has(&ENDPOINTS)),
-        ("AWS_REGION", "region", !has(&["AWS_REGION", "AWS_DEFAULT_REGION"])),
+        ("AWS_ACCESS_KEY_ID", login("aws_access_key_id")),
+        ("AWS_SECRET_ACCESS_KEY", login("aws_secret_access_key")),
+        ("AWS_SESSION_TOKEN", login("aws_session_token")),
+        (ENDPOINTS[1], server),
+        (CA_BUNDLE, profile.get("ca_bundle").filter(|_| !has(&[CA_BUNDLE]))),
+        (
+            "AWS_REGION",
+            profile.get("region").filter(|_| !has(&["AWS_REGION", "AWS_DEFAULT_REGION"])),
+        ),
     ];
-    let counting = settings.into_iter().filter(|(_, _, counts)| *counts);
-    let value = |setting| Some(Zeroizing::new(profile.get(setting)?.to_owned()));
-    Ok(counting.filter_map(|(name, setting, _)| Some((name, value(setting)?))).collect())
+    let found = |(name, value): (_, Option<&str>)| Some((name, Zeroizing::new(value?.to_owned())));
+    Ok(settings.into_iter().filter_map(found).collect())
 }
 
 /// The same for the agent's unit. It follows the keys in a file that it can see.
@@ -200,7 +224,9 @@ pub(super) fn variables_of_profile(environment: &Environment) -> Vec<(&'static s
     let sees_keys = profile_files(environment)[0].as_deref().is_some_and(|file| !is_hidden(file));
     let mut all = settings_of_profile(environment).unwrap_or_default();
     let is_named = environment.get("AWS_SHARED_CREDENTIALS_FILE").is_some();
-    all.retain(|(name, _)| !(is_named && sees_keys) || ["AWS_REGION", ENDPOINTS[1]].contains(name));
+    all.retain(|(name, _)| {
+        !(is_named && sees_keys) || ["AWS_REGION", ENDPOINTS[1], CA_BUNDLE].contains(name)
+    });
     all.into_iter().map(|(name, value)| (name, value.to_string())).collect()
 }
 
@@ -334,6 +360,26 @@ mod tests {
             let error = connect("backups", &environment).unwrap_err().to_string();
             assert!(error.contains(words) && !error.contains("hidden"), "{error}");
             assert!(!format!("{environment:?}").contains("hidden"));
+        }
+    }
+
+    #[test]
+    fn credentials_go_only_to_the_server_that_the_settings_name() {
+        let home = tempfile::tempdir().unwrap();
+        std::fs::create_dir(home.path().join(".aws")).unwrap();
+        let config = "[default]\nendpoint_url = http://127.0.0.1:1\n";
+        std::fs::write(home.path().join(".aws/config"), config).unwrap();
+        let server = |names: &str, replica| {
+            let variables = names.split(' ').map(|name| (name.to_owned(), "true".to_owned()));
+            let all = Environment::new(variables, Some(home.path().to_owned()));
+            connect("bucket", &all.for_replica(replica)).map(|bucket| bucket.endpoint.is_some())
+        };
+        let keys = "AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY";
+        assert_eq!(server(keys, 0), Ok(true));
+        assert_eq!(server(&format!("{keys} {IGNORES_PROFILE_SERVER}"), 0), Ok(false));
+        assert_eq!(server(&keys.replace("AWS", "REPLICA1_AWS"), 1), Ok(false));
+        for (name, other) in [PROVIDERS[0], PROVIDERS[2]] {
+            assert!(server(name, 0).unwrap_err().to_string().contains(other));
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Alarms, and members that are silent, too many or different.
 
 use super::{HOUR_MS, MINUTE_MS};
-use crate::care::cluster::Cluster;
+use crate::care::cluster::{Cluster, GIVE_URL};
+use crate::care::inspector::Unexamined;
 use crate::etcd::failures::RUNBOOK;
 use crate::report::care::Kind;
 use holdfast_vault::care::Finding;
@@ -20,10 +21,17 @@ pub(super) fn delay_ms(found: &Finding) -> i64 {
     }
 }
 
-pub(super) fn unreachable(reason: &str) -> Finding {
-    Kind::Members
-        .finding(QUORUM, Urgent, &format!("etcd cannot be examined: {reason}"))
-        .advise("if it is down, run `holdfast recover --dry-run` on its node")
+/// An agent behind a proxy takes right backups, and knows nothing more.
+pub(super) fn unexamined(why: &Unexamined, is_agent: bool) -> Finding {
+    let text = format!("etcd cannot be examined: {}", why.reason());
+    match why {
+        Unexamined::Proxy(_) => {
+            Kind::Members.finding("proxy", if is_agent { Unknown } else { Warning }, &text)
+        }
+        Unexamined::Unreachable(_) => Kind::Members
+            .finding(QUORUM, Urgent, &text)
+            .advise("if it is down, run `holdfast recover --dry-run` on its node"),
+    }
 }
 
 /// An agent's backups compare the hashes.
@@ -42,7 +50,7 @@ pub(super) fn findings(cluster: &Cluster, is_agent: bool) -> Vec<Finding> {
     let voters = cluster.voters().count();
     // With that alarm, nobody answers a read.
     let is_corrupt = !cluster.alarmed("CORRUPT").is_empty();
-    if !is_corrupt && cluster.voters().all(|member| !member.serves) {
+    if !is_corrupt && !cluster.serves_at_endpoint && cluster.voters().all(|it| !it.serves) {
         let lost = Kind::Members.finding(QUORUM, Urgent, "etcd has no quorum");
         found.push(lost.advise("start the missing members, or run `holdfast recover --dry-run`"));
     }
@@ -57,6 +65,7 @@ pub(super) fn findings(cluster: &Cluster, is_agent: bool) -> Vec<Finding> {
             Some(text) if member.listed.name.is_empty() => {
                 (text, format!("start it, or run {remove}"))
             }
+            Some(text) if member.is_unknown() => (text, GIVE_URL.to_owned()),
             Some(text) if !is_corrupt || member.leader() == 0 => {
                 (text, "run `holdfast recover --dry-run` on its node".to_owned())
             }

@@ -92,7 +92,9 @@ impl Stability {
         let mut hourly = self.elections_ms.len() as u64;
         if !is_agent {
             let counted = Vec::from_iter(cluster.members.iter().flat_map(|member| &member.metrics));
-            let changes = |metrics: &&Scrape| metrics.leaders.saturating_sub(1);
+            // A leader hands over before its defragmentation.
+            let moves = counted.iter().fold(1, |sum, it| it.defragmentations.saturating_add(sum));
+            let changes = |metrics: &&Scrape| metrics.leaders.saturating_sub(moves);
             let hours =
                 |metrics: &Scrape| ((now_ms - metrics.started_ms) / HOUR_MS).unsigned_abs() + 1;
             hourly = counted.iter().map(|one| changes(one) / hours(one)).max().unwrap_or(0);

@@ -5,10 +5,11 @@ use holdfast_api::etcdserverpb::ResponseHeader;
 
 /// The minutes at which an agent's findings change, each with the findings.
 fn changes(minutes: i64, at: impl Fn(i64) -> Option<Cluster>) -> Vec<(i64, String)> {
+    let down = down();
     let (mut memory, mut all) = (Memory::default(), vec![(0, String::new())]);
     for minute in 0..minutes {
         let (cluster, now_ms) = (at(minute), 100 * DAY_MS + minute * MINUTE_MS);
-        let report = memory.diagnose(cluster.as_ref().ok_or("down"), Vec::new(), true, now_ms);
+        let report = memory.diagnose(cluster.as_ref().ok_or(&down), Vec::new(), true, now_ms);
         assert!(report.samples.len() < 200);
         let names = report.needs().map(|found| format!("{} {}", found.severity.name(), found.kind));
         all.push((minute, Vec::from_iter(names).join(", ")));
@@ -121,8 +122,9 @@ fn a_restart_ends_nothing_that_it_has_not_checked() {
     memory.diagnose(Ok(&Cluster::example(1, 1)), Vec::new(), true, 1);
     memory.adopt(stored, Some(1));
     let sound = Cluster::example(1, 1);
+    let down = down();
     let counts =
-        [(Err("down"), 1), (Ok(&sound), 2), (Ok(&sound), HOUR_MS + 1)].map(|(cluster, now_ms)| {
+        [(Err(&down), 1), (Ok(&sound), 2), (Ok(&sound), HOUR_MS + 1)].map(|(cluster, now_ms)| {
             memory.diagnose(cluster, Vec::new(), true, now_ms).needs().count()
         });
     assert_eq!(counts, [2, 1, 0]);
@@ -146,7 +148,7 @@ fn a_failed_reclaim_outlasts_a_restart_until_the_pressure_falls_or_a_day_has_pas
     let stands = |pressure, cluster: &Cluster, now_ms| {
         let (mut first, mut second) = (Memory::default(), Memory::default());
         first.note_reclaim(Some((pressure, "no".to_owned())), 1);
-        second.adopt(first.diagnose(Err("down"), Vec::new(), true, 1), Some(now_ms));
+        second.adopt(first.diagnose(Err(&down()), Vec::new(), true, 1), Some(now_ms));
         let report = second.diagnose(Ok(cluster), Vec::new(), true, now_ms);
         report.needs().any(|found| Kind::Reclaim.has(found))
     };
@@ -175,4 +177,8 @@ proptest::proptest! {
             proptest::prop_assert_eq!(kinds, if file == 860 { vec!["space"] } else { Vec::new() });
         }
     }
+}
+
+fn down() -> Unexamined {
+    Unexamined::Unreachable("down".to_owned())
 }

@@ -94,7 +94,13 @@ impl<'a> Backup<'a> {
     ) -> Result<Taken, Error> {
         let needed = revision.max(compaction);
         let logged = self.logged_elsewhere(client, needed).await?;
-        let report = if logged.is_some() { RoundReport::default() } else { self.round.await? };
+        // An agent may be busy with another job, or hang, while etcd refuses writes.
+        let limit = self.config.etcd.snapshot_timeout + self.config.etcd.hash_timeout;
+        let late = |_| format!("the backup has taken over {limit:?}; {}", super::NO_BACKUP);
+        let report = match logged {
+            Some(_) => RoundReport::default(),
+            None => tokio::time::timeout(limit, self.round).await.map_err(late)??,
+        };
         let began = Instant::now();
         let end = loop {
             self.vault.refresh().await?;

@@ -1,12 +1,16 @@
 //! Decides what `reclaim` compacts and defragments. No input or output happens here.
 
-use crate::care::cluster::{Cluster, HIGH, MemberState, Pressure, URGENT, needed_room, percent};
+use crate::care::cluster::{
+    Cluster, GIVE_URL, HIGH, MemberState, Pressure, URGENT, needed_room, percent,
+};
 use holdfast_policies::outcome::{Caveat, Failed, Failure, Kind, Noted};
 use holdfast_restore::text::bytes;
 use holdfast_restore::usage::Space;
 
 /// The alarm is disarmed only below this share of the quota, in percent.
 pub(super) const FULL: u64 = 90;
+/// From this share on, a member raises the alarm again at once.
+const BRIM: u64 = 98;
 /// Far from the quota, a defragmentation must free this share of the file, and these bytes.
 const ROUTINE: (u64, u64) = (45, 100 << 20);
 /// Near the quota, this share is enough.
@@ -25,6 +29,8 @@ pub struct Plan {
     pub(super) compaction: Option<(i64, u64)>,
     /// The file after both steps, if the records were read.
     estimate: Option<u64>,
+    /// About the bytes in it that only a compaction at a later revision frees.
+    pub(super) tombstones: u64,
     /// The members to defragment, each with its line of the plan.
     pub(super) members: Vec<(u64, String)>,
     has_alarm: bool,
@@ -46,9 +52,12 @@ pub(super) fn obstacle(cluster: &Cluster) -> Option<String> {
         Some(format!("{busy} is being defragmented"))
     } else if let Some(silent) = cluster.voters().find(|member| member.silence().is_some()) {
         let (silence, id) = (silent.silence()?, silent.listed.id);
-        Some(format!(
-            "{silence}. If it is lost for good, first run `holdfast ctl member remove {id:x}`"
-        ))
+        Some(match silent.is_unknown() {
+            true => format!("{silence}; {GIVE_URL}"),
+            false => format!(
+                "{silence}. If it is lost for good, first run `holdfast ctl member remove {id:x}`"
+            ),
+        })
     } else {
         let disagree = cluster.voters().any(|member| Some(member.leader()) != leader);
         disagree.then(|| "the members name different leaders".to_owned())
@@ -63,13 +72,14 @@ pub(super) fn crowded_quota(cluster: &Cluster) -> Option<u64> {
     cluster.voters().filter_map(crowded).min()
 }
 
+fn scale(count: u64, to: u64, from: u64) -> u64 {
+    let scaled = u128::from(count) * u128::from(to) / u128::from(from.max(1));
+    u64::try_from(scaled).unwrap_or(u64::MAX)
+}
+
 /// The compaction that brings a file of `packed` bytes down to half of the quota. With much live
 /// data, history keeps a quarter of the rest.
 fn compaction(space: &Space, packed: u64, quota: u64) -> Option<(i64, u64)> {
-    let scale = |count: u64, to: u64, from: u64| {
-        let scaled = u128::from(count) * u128::from(to) / u128::from(from.max(1));
-        u64::try_from(scaled).unwrap_or(u64::MAX)
-    };
     let live = scale(space.live_bytes(), packed, space.total_bytes());
     let goal =
         (quota / 2).max(live + quota.saturating_sub(live) / 4).min(quota / 100 * (URGENT - 5));
@@ -104,16 +114,18 @@ impl Plan {
             let used = cluster.voters().map(MemberState::used_bytes).max().unwrap_or(0);
             let packed = space.packed_bytes().min(used).max(space.total_bytes());
             plan.compaction = compaction(space, packed, quota);
+            plan.tombstones = scale(space.last_tombstone_bytes(), packed, space.total_bytes());
             plan.estimate = Some(packed - plan.compaction.map_or(0, |(_, freed)| freed));
         }
 
         for member in cluster.voters() {
             if !plan.is_worthwhile(member) {
-                plan.suffices &= member.percent() < FULL;
+                plan.suffices &= !plan.keeps_alarm(member);
                 continue;
             }
             plan.check_room(member).map_err(|why| Failure::Refused.because(why))?;
-            plan.suffices &= percent(plan.expected(member), member.quota.unwrap_or(0)) <= FULL;
+            let rest = plan.expected(member).saturating_sub(plan.tombstones);
+            plan.suffices &= percent(rest, member.quota.unwrap_or(0)) <= FULL;
             let [file, expected] = [member.file_bytes(), plan.expected(member)].map(bytes);
             let line = format!("Defragment {member}, from {file} to about {expected}.");
             plan.members.push((member.listed.id, line));
@@ -164,6 +176,14 @@ impl Plan {
     /// Upstream counts freed pages as used until its next writes, which NOSPACE refuses.
     pub(super) fn expected(&self, member: &MemberState) -> u64 {
         self.estimate.unwrap_or(u64::MAX).min(member.used_bytes())
+    }
+
+    /// Whether it is too full to end NOSPACE. Nothing can be done for a learner, and the last
+    /// tombstones need a write, so for these any room is enough.
+    pub(super) fn keeps_alarm(&self, member: &MemberState) -> bool {
+        let rest = member.file_bytes().saturating_sub(self.tombstones);
+        member.percent() >= BRIM
+            || !member.listed.is_learner && percent(rest, member.quota.unwrap_or(0)) >= FULL
     }
 
     pub(super) fn is_worthwhile(&self, member: &MemberState) -> bool {
@@ -264,6 +284,18 @@ mod tests {
         (0..1000)
             .for_each(|revision| space.add(revision, 1450, if revision > 970 { 1450 } else { 0 }));
         assert_eq!(compaction(&space, space.packed_bytes(), space.packed_bytes()), None);
+    }
+
+    #[test]
+    fn the_tombstones_of_the_last_revision_need_a_later_one() {
+        let alarm = vec!["memberID:1 alarm:NOSPACE".to_owned()];
+        let cluster = Cluster::example(930, 930).with(|status| status.errors.clone_from(&alarm));
+        let mut space = Space::default();
+        (0..920).for_each(|_| space.add_tombstone(7, 1 << 20, 0));
+        let plan = Plan::new(&cluster, Some(&space)).unwrap();
+        assert_eq!(plan.peek().steps(), ["Disarm the alarm NOSPACE."]);
+        space.add(8, 100, 0);
+        assert_eq!(Plan::new(&cluster, Some(&space)).unwrap().peek().compaction.unwrap().0, 8);
     }
 
     #[test]

@@ -3,7 +3,8 @@
 use super::{ANSWER_LIMIT_BYTES, Answer, REQUEST_TIMEOUT, Request, SOCKET, address, line};
 use std::fs::File;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 
@@ -16,10 +17,19 @@ pub enum AskError {
     /// The agent ended before it answered.
     #[error("the running agent ended before it answered: {0}")]
     Lost(io::Error),
+    /// The agent accepts connections, and gives no sign of life or no answer.
+    #[error("the process at {} has not answered for {}s; restart it", .0.display(), .1.as_secs())]
+    Silent(PathBuf, Duration),
 }
 
-/// Sends a request to the agent of this state directory and waits for the answer, however long the
-/// agent works.
+/// How often the agent is asked for a sign of life, and how long it may take for one.
+const PING_EVERY: Duration = Duration::from_secs(5);
+const PING_TIMEOUT: Duration = Duration::from_secs(25);
+/// Longer than any job of an agent.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
+
+/// Sends a request to the agent of this state directory and waits for the answer, while the agent
+/// lives.
 ///
 /// # Errors
 /// See [`AskError`].
@@ -32,6 +42,30 @@ pub async fn ask(directory: &Path, request: &Request) -> Result<Answer, AskError
 /// # Errors
 /// See [`AskError`].
 pub async fn ask_at(
+    directory: &Path,
+    name: &str,
+    request: &impl serde::Serialize,
+) -> Result<Answer, AskError> {
+    let path = directory.join(name);
+    let _wait = tracing::warn_span!(parent: None, "wait", what = "the agent", at = %path.display());
+    let silence = async {
+        loop {
+            tokio::time::sleep(PING_EVERY).await;
+            // Every agent refuses this at once. One that is ending has closed its socket.
+            let ping = tokio::time::timeout(PING_TIMEOUT, exchange(directory, name, &"ping"));
+            if ping.await.is_err() {
+                return PING_TIMEOUT;
+            }
+        }
+    };
+    tokio::select! {
+        answer = exchange(directory, name, request) => answer,
+        time = silence => Err(AskError::Silent(path, time)),
+        () = tokio::time::sleep(ANSWER_TIMEOUT) => Err(AskError::Silent(path, ANSWER_TIMEOUT)),
+    }
+}
+
+async fn exchange(
     directory: &Path,
     name: &str,
     request: &impl serde::Serialize,

@@ -1,6 +1,6 @@
 //! When the certificates that the agent uses expire.
 
-use crate::etcd::certificates::Validity;
+use crate::etcd::certificates::Link;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::{family::Family, gauge::Gauge};
 use std::path::{Path, PathBuf};
@@ -34,7 +34,7 @@ pub fn update<'a>(expiries: &Expiries, files: impl IntoIterator<Item = &'a PathB
 /// The earliest expiry of all certificates in a PEM file.
 #[expect(clippy::cast_precision_loss, reason = "seconds since 1970 are far below 2^53")]
 fn first_expiry(file: &Path) -> Option<f64> {
-    Some((Validity::of_file(file).ok()?.iter().min()?.until_ms / 1000) as f64)
+    Some((Link::of_file(file).ok()?.iter().map(|link| link.validity.until_ms).min()? / 1000) as f64)
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! error, and then nothing is changed. An interrupted call can be repeated.
 
 use super::{DirectoryOps, Done, Journal, LogMove, Pending, Place, SwapError};
-use super::{exists, io_error, lock_build_dir, rename};
+use super::{exists, io_error, lock_build_dir, lock_journal, rename};
 use std::path::Path;
 
 /// What [`recover`] found and did.
@@ -25,6 +25,7 @@ pub enum Recovered {
 /// # Errors
 /// See [`SwapError`]; nothing was changed, or the same call can be repeated.
 pub fn recover(place: &Place, ops: &mut dyn DirectoryOps) -> Result<Recovered, SwapError> {
+    let _journal = lock_journal(place)?;
     let mut journal = Journal::read(&place.journal_path())?;
     let lock = lock_build_dir(place)?;
     let Some(pending) = journal.pending.take() else {

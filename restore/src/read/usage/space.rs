@@ -14,6 +14,8 @@ pub struct Space {
     obsolete: (i64, u64),
     /// The same at earlier revisions, whenever it had grown by a thousandth.
     curve: Vec<(i64, u64)>,
+    /// The last revision, and the bytes of its tombstones. A compaction there keeps them.
+    tombstones: (i64, u64),
     full_pages: u64,
     /// The records in the last page, and their bytes.
     page: (u64, u64),
@@ -23,17 +25,36 @@ impl Space {
     /// Adds the next record. A compaction at its revision frees `obsolete` more bytes.
     pub fn add(&mut self, revision: i64, bytes: u64, obsolete: u64) {
         self.total += bytes;
-        if obsolete > 0 {
-            let known = self.curve.last().map_or(0, |(_, bytes)| *bytes);
-            if revision > self.obsolete.0 && self.obsolete.1 > known + known / 1000 {
-                self.curve.push(self.obsolete);
-            }
-            self.obsolete = (revision, self.obsolete.1 + obsolete);
+        if revision > self.tombstones.0 {
+            let (at, bytes) = std::mem::replace(&mut self.tombstones, (revision, 0));
+            self.note_obsolete(at + 1, bytes);
         }
+        self.note_obsolete(revision, obsolete);
         if self.page.0 >= 2 && self.page.1 + bytes > PAGE_FILL_BYTES {
             (self.full_pages, self.page) = (self.packed_bytes() / PAGE_BYTES, (0, 0));
         }
         self.page = (self.page.0 + 1, self.page.1 + bytes);
+    }
+
+    /// The same for a tombstone, which itself goes with the next revision.
+    pub fn add_tombstone(&mut self, revision: i64, bytes: u64, obsolete: u64) {
+        self.add(revision, bytes, obsolete);
+        self.tombstones.1 += bytes;
+    }
+
+    fn note_obsolete(&mut self, revision: i64, bytes: u64) {
+        if bytes > 0 {
+            let known = self.curve.last().map_or(0, |(_, bytes)| *bytes);
+            if revision > self.obsolete.0 && self.obsolete.1 > known + known / 1000 {
+                self.curve.push(self.obsolete);
+            }
+            self.obsolete = (revision, self.obsolete.1 + bytes);
+        }
+    }
+
+    /// The tombstones of the last revision, which no compaction frees yet.
+    pub fn last_tombstone_bytes(&self) -> u64 {
+        self.tombstones.1
     }
 
     /// All records.
@@ -43,7 +64,7 @@ impl Space {
 
     /// The newest record of each key.
     pub fn live_bytes(&self) -> u64 {
-        self.total - self.obsolete.1
+        self.total - self.obsolete.1 - self.tombstones.1
     }
 
     /// An estimate of the file after a defragmentation alone.
@@ -54,7 +75,7 @@ impl Space {
     /// The old records that a compaction at this revision leaves.
     pub fn history_bytes(&self, compact_revision: i64) -> u64 {
         let last = self.points().rfind(|(revision, _)| *revision <= compact_revision);
-        self.obsolete.1 - last.map_or(0, |(_, bytes)| bytes)
+        self.obsolete.1 + self.tombstones.1 - last.map_or(0, |(_, bytes)| bytes)
     }
 
     /// The lowest revision whose compaction frees these bytes, or else all history; and what it

@@ -103,7 +103,10 @@ impl Tally {
         let (id, bytes) = (self.hasher.hash_one(record.key), size(record));
         let old = if is_deletion { self.live.remove(&id) } else { self.live.insert(id, bytes) };
         let obsolete = old.unwrap_or(0) + if is_deletion { bytes } else { 0 };
-        self.space.add(record.mod_revision, bytes, obsolete);
+        match is_deletion {
+            true => self.space.add_tombstone(record.mod_revision, bytes, old.unwrap_or(0)),
+            false => self.space.add(record.mod_revision, bytes, obsolete),
+        }
         let group = self.group(record.key);
         group.keys = (group.keys + u64::from(!is_deletion)).saturating_sub(old.is_some().into());
         group.bytes = (group.bytes + bytes).saturating_sub(obsolete);

@@ -34,7 +34,7 @@ use crate::read::candidates;
 use crate::read::select::Selected;
 use crate::read::state::StateReader;
 use crate::recover::contents::{CONFIG_MAPS, Contents, History};
-use crate::recover::decide::{Details, Other, Seen, Situation, Way};
+use crate::recover::decide::{Details, Other, Seen, Situation, Way, shares_url};
 use crate::recover::files::checks::Checks;
 use crate::recover::files::folders;
 use crate::recover::files::installation::{AGENT_CONFIG, Agent, Supply, config_path, field};
@@ -470,7 +470,11 @@ impl Survey {
         }
         for mut other in former {
             self.recognise(vault, &mut read, Some(&other.url), &mut other.seen).await;
-            if other.seen.related().is_some() && others.iter().all(|it| it.url != other.url) {
+            if other.seen.related().is_some()
+                && others
+                    .iter()
+                    .all(|it| it.url != other.url && !shares_url(&it.peer_urls, &other.peer_urls))
+            {
                 others.push(other);
             }
         }

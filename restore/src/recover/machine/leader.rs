@@ -1,14 +1,14 @@
 //! Finds out whether a cluster still serves at the addresses that a backup records.
 
 use futures::future::join_all;
-use holdfast_api::client::{Client, ClientConfig, ClientError, Tls};
+use holdfast_api::client::{Client, ClientConfig, ClientError, Roster, Tls};
 use holdfast_api::etcdserverpb::{Member, StatusRequest};
 use holdfast_policies::outcome::{Caveat, Kind};
 use holdfast_vault::proto::Member as Recorded;
 use tonic::Code;
 use tonic::metadata::MetadataValue;
 
-use super::probe::{MOST_MEMBERS, client_urls, connect, connection, host_and_port};
+use super::probe::{MOST_MEMBERS, connect, connection, host_and_port};
 use crate::member::plan::PlannedMember;
 
 /// The most client URLs of one member that are asked.
@@ -41,7 +41,10 @@ pub async fn occupied(members: &[Recorded], own: &[String], tls: Option<&Tls>) -
     let login = ClientConfig::new(Vec::<String>::new()).with_tls(tls);
     let is_own = |url: &String| own.iter().any(|own| host_and_port(own) == host_and_port(url));
     let urls = members.iter().take(MOST_MEMBERS).flat_map(|member| {
-        reachable_urls(member).into_iter().take(MOST_URLS).map(move |url| (&member.name, url))
+        reachable_urls(member, members)
+            .into_iter()
+            .take(MOST_URLS)
+            .map(move |url| (&member.name, url))
     });
     let ask = async |(name, url): (&String, String)| {
         Some(Occupied { name: name.clone(), occupant: occupant(&login, &url).await?, url })
@@ -50,9 +53,13 @@ pub async fn occupied(members: &[Recorded], own: &[String], tls: Option<&Tls>) -
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-fn reachable_urls(member: &Recorded) -> Vec<String> {
-    let (peer_urls, known) = (member.peer_urls.clone(), member.client_urls.clone());
-    client_urls(&Member { peer_urls, client_urls: known, ..Member::default() })
+/// Any member of its cluster may answer there.
+fn reachable_urls(member: &Recorded, all: &[Recorded]) -> Vec<String> {
+    let entry = |it: &Recorded| {
+        let (peer_urls, client_urls) = (it.peer_urls.clone(), it.client_urls.clone());
+        Member { peer_urls, client_urls, ..Member::default() }
+    };
+    Roster::new(0, all.iter().map(entry).collect()).urls_of_cluster(&entry(member))
 }
 
 async fn occupant(login: &ClientConfig, url: &str) -> Option<Occupant> {
@@ -84,7 +91,7 @@ pub async fn second_cluster(
         own.iter().any(|own| old.iter().any(|old| host_and_port(own) == host_and_port(old)))
     };
     let has_address = |old: &Recorded| shares(&new.peer_urls, &old.peer_urls);
-    let has_clients = |old: &Recorded| shares(&new.client_urls, &reachable_urls(old));
+    let has_clients = |old: &Recorded| shares(&new.client_urls, &reachable_urls(old, members));
     members.iter().find(|old| old.name == new.name || has_address(old) || has_clients(old))?;
     let others = Vec::from_iter(members.iter().filter(|old| !has_address(old)).cloned());
     let found = occupied(&others, &new.client_urls, tls).await;

@@ -3,20 +3,19 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use holdfast_api::client::{self, Client, ClientConfig, ClientError, Mark};
-use holdfast_api::etcdserverpb::{Member, MemberListRequest, RangeRequest, ResponseHeader};
+use holdfast_api::client::{self, Client, ClientConfig, ClientError, Mark, Roster};
+use holdfast_api::etcdserverpb::{RangeRequest, ResponseHeader};
 use holdfast_policies::history::{Sample, Versions};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::node::start::{ClientTls, default_client_urls, is_loopback};
 use crate::recover::contents::{Contents, Found, INSTALLED, Version};
-use crate::recover::decide::{Data, Other, Seen, shares_url};
+use crate::recover::decide::{Data, Seen};
 
 /// How long a member may take to accept a connection, and to answer.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
 /// The most members that are asked.
-pub(super) const MOST_MEMBERS: usize = 128;
+pub(crate) const MOST_MEMBERS: usize = 128;
 
 /// The host of a URL, without the brackets of an IPv6 address, and its port.
 pub(crate) fn host_and_port(url: &str) -> Option<(String, u16)> {
@@ -60,46 +59,6 @@ pub(crate) async fn raft_position(login: &ClientConfig, url: &str) -> Option<(u6
 }
 
 impl Prober<'_> {
-    /// Asks `known`, and then the members that their answers name. `own` is left out.
-    pub(crate) async fn others(
-        &self,
-        own: &Member,
-        known: Vec<Member>,
-        join: &[String],
-    ) -> Vec<Other> {
-        let (mut others, mut next) = (Vec::<Other>::new(), known);
-        loop {
-            let mut new = Vec::<Other>::new();
-            for member in next.drain(..).filter(|it| !shares_url(&it.peer_urls, &own.peer_urls)) {
-                let Some(url) = client_urls(&member).into_iter().next() else { continue };
-                let name =
-                    if member.name.is_empty() { format!("{:x}", member.id) } else { member.name };
-                let is_wanted = join.contains(&name) || join.contains(&url);
-                let count = others.len() + new.len();
-                match others.iter_mut().chain(&mut new).find(|it| it.url == url) {
-                    // The target of --join gets its name when a member tells it.
-                    Some(same) if same.peer_urls.is_empty() => {
-                        (same.name, same.peer_urls) = (name, member.peer_urls);
-                    }
-                    Some(same) => same.is_wanted |= is_wanted,
-                    None if count < MOST_MEMBERS => {
-                        let (peer_urls, seen) = (member.peer_urls, Seen::Absent(String::new()));
-                        new.push(Other { name, url, peer_urls, is_wanted, seen, agrees: None });
-                    }
-                    None => {}
-                }
-            }
-            if new.is_empty() {
-                return others;
-            }
-            let answers = join_all(new.iter().map(|other| self.member(&other.url))).await;
-            for (other, seen) in new.into_iter().zip(answers) {
-                next.extend(seen.related().iter().flat_map(|data| data.members.clone()));
-                others.push(Other { seen, ..other });
-            }
-        }
-    }
-
     pub(crate) async fn member(&self, url: &str) -> Seen {
         if let Err(reason) = connect(url).await {
             return Seen::Absent(reason);
@@ -120,6 +79,9 @@ impl Prober<'_> {
             (Err(error), _) if error.has(Mark::UnknownAuthority) => {
                 Seen::Absent("a server of another CA is there".to_owned())
             }
+            (Err(error), _) if error.is_other_member() => {
+                Seen::Mute("a balancer answers there, for several members".to_owned())
+            }
             (Err(error), _) if error.is_temporary() && !error.needs_other_settings() => {
                 Seen::Mute("it accepts connections, and gives no answer".to_owned())
             }
@@ -129,12 +91,12 @@ impl Prober<'_> {
 
     async fn ask(&self, config: ClientConfig) -> Result<Seen, ClientError> {
         let client = Client::lazy(config)?;
-        let member = &client.members()[0];
+        // A balancer may choose another member for each request.
+        let first = RangeRequest { key: vec![0], ..read_at(0) };
+        let first =
+            client.check("Range", client.kv().range(first).await)?.header.unwrap_or_default();
+        let member = &client.any().only(first.cluster_id, first.member_id);
         let (header, found) = self.contents.look_up(member).await?;
-        let list = async |linearizable| {
-            let listed = member.cluster().member_list(MemberListRequest { linearizable }).await;
-            member.check("MemberList", listed).map(|list| list.members)
-        };
         // A learner refuses the list.
         let is_learner = member.status().await.is_ok_and(|status| status.is_learner);
         if is_learner {
@@ -145,7 +107,7 @@ impl Prober<'_> {
             cluster_id: header.cluster_id,
             member_id: header.member_id,
             revision: header.revision,
-            members: list(serves).await?,
+            members: Roster::ask(member, serves).await?.members,
             history: self.contents.compare(header.cluster_id, header.revision, &found),
         };
         Ok(if serves { Seen::Serving(data) } else { Seen::Holding(data) })
@@ -200,18 +162,4 @@ pub async fn versions(
 
 fn read_at(revision: i64) -> RangeRequest {
     RangeRequest { revision, serializable: true, ..RangeRequest::default() }
-}
-
-/// The URLs at which other machines ask a member.
-pub fn client_urls(member: &Member) -> Vec<String> {
-    let is_here = member.peer_urls.iter().all(|url| is_loopback(url));
-    let mut urls = member.client_urls.clone();
-    urls.retain(|url| is_here || !is_loopback(url));
-    if urls.is_empty() {
-        urls.extend(
-            default_client_urls(&member.peer_urls, ClientTls::of_cluster(&member.client_urls))
-                .pop(),
-        );
-    }
-    urls
 }

@@ -6,13 +6,15 @@
 use super::error::ClientError;
 use super::socket;
 use std::fmt;
-use std::path::PathBuf;
+use std::io::Read;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeroize::Zeroizing;
 
 /// Default limit for the size of a response. It is large because etcd sends a whole range in one
 /// message.
 pub const DEFAULT_MAX_MESSAGE_BYTES: usize = 512 << 20;
+const MAX_PEM_BYTES: u64 = 4 << 20;
 
 /// How to reach a cluster.
 #[derive(Debug, Clone)]
@@ -30,6 +32,8 @@ pub struct ClientConfig {
     pub request_timeout: Duration,
     /// How long a call that reads a whole database may take (Defragment, Hash, HashKV).
     pub walk_timeout: Duration,
+    /// Whether [`ClientConfig::at`] leaves the certificates out for an http URL.
+    pub allows_plain_urls: bool,
     /// Largest accepted response.
     pub max_message_bytes: usize,
     /// Whether a call tries again until its deadline while no endpoint can be reached. Command-line
@@ -53,11 +57,22 @@ impl ClientConfig {
             connect_timeout: Duration::from_secs(5),
             request_timeout: Duration::from_secs(10),
             walk_timeout: Duration::from_secs(600),
+            allows_plain_urls: false,
             max_message_bytes: DEFAULT_MAX_MESSAGE_BYTES,
             waits_for_connection: false,
             keep_alive_interval: Duration::from_secs(30),
             keep_alive_timeout: Duration::from_secs(10),
         }
+    }
+
+    /// The same settings for one other endpoint.
+    #[must_use]
+    pub fn at(&self, url: &str) -> Self {
+        let mut config = ClientConfig { endpoints: vec![url.to_owned()], ..self.clone() };
+        config.tls.take_if(|_| {
+            self.allows_plain_urls && (url.starts_with("http:") || url.starts_with("unix:"))
+        });
+        config
     }
 
     /// With TLS.
@@ -130,14 +145,26 @@ impl Pem {
         Pem::Text(Zeroizing::new(pem.into()))
     }
 
-    pub(super) fn read(&self) -> Result<Zeroizing<Vec<u8>>, ClientError> {
+    /// The text.
+    ///
+    /// # Errors
+    /// The file cannot be read, or is too large.
+    pub fn read(&self) -> Result<Zeroizing<Vec<u8>>, ClientError> {
         match self {
             Pem::Text(text) => Ok(text.clone()),
-            Pem::File(path) => match std::fs::read(path) {
-                Ok(bytes) => Ok(Zeroizing::new(bytes)),
-                Err(source) => Err(ClientError::Pem { path: path.clone(), source }),
-            },
+            Pem::File(path) => {
+                read_pem(path).map_err(|source| ClientError::Pem { path: path.clone(), source })
+            }
         }
+    }
+}
+
+fn read_pem(path: &Path) -> std::io::Result<Zeroizing<Vec<u8>>> {
+    // With room for a key, no copy of it is left behind.
+    let mut bytes = Zeroizing::new(Vec::with_capacity(64 << 10));
+    match std::fs::File::open(path)?.take(MAX_PEM_BYTES + 1).read_to_end(&mut bytes)? as u64 {
+        ..=MAX_PEM_BYTES => Ok(bytes),
+        _ => Err(std::io::Error::other("it is larger than 4 MiB")),
     }
 }
 

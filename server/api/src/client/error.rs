@@ -41,6 +41,21 @@ pub enum ClientError {
         /// The configured endpoints.
         known: String,
     },
+    /// The endpoint is no member.
+    #[error("{endpoint} is etcd's gRPC proxy, which hides the members: give a member's client URL")]
+    Proxy {
+        /// Endpoint.
+        endpoint: String,
+    },
+    /// The endpoint is a proxy that changes the keys.
+    #[error(
+        "{endpoint} is etcd's gRPC proxy with --namespace, which shows other keys than etcd has: \
+         give a member's client URL"
+    )]
+    Namespace {
+        /// Endpoint.
+        endpoint: String,
+    },
     /// The login was refused.
     #[error("user {user:?} cannot log in at {endpoint}: {reason}: check the user and password")]
     Login {
@@ -90,6 +105,11 @@ impl ClientError {
         self.has(Mark::Advised) && !self.has(Mark::Guessed)
     }
 
+    /// Whether another member has answered than the one that was asked.
+    pub fn is_other_member(&self) -> bool {
+        self.has(Mark::OtherMember)
+    }
+
     /// Whether a call has failed with this mark.
     pub fn has(&self, mark: Mark) -> bool {
         matches!(self, ClientError::Call { status, .. } if mark.is_on(status))
@@ -130,7 +150,7 @@ fn message<'a>(endpoint: &str, status: &'a Status) -> &'a str {
 
 /// The code and the next step, unless the message already has them.
 fn code_and_advice(status: &Status) -> String {
-    if Mark::Advised.is_on(status) {
+    if Mark::Advised.is_on(status) || Mark::OtherMember.is_on(status) {
         return String::new();
     }
     format!(" ({:?}){}", status.code(), advice(status))

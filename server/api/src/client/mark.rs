@@ -19,6 +19,8 @@ pub enum Mark {
     LoginTimeout,
     /// A server has refused the login.
     LoginRefused,
+    /// Another member has answered than the one that was asked.
+    OtherMember,
 }
 
 impl Mark {

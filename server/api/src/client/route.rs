@@ -3,6 +3,7 @@
 use super::config::ClientConfig;
 use super::error::{ClientError, chain};
 use super::fault::Fault;
+use super::identity::Identity;
 use super::{socket, tls};
 use http::{Request, Response, Uri};
 use std::error::Error;
@@ -21,6 +22,8 @@ pub(super) struct Route {
     pub(super) channel: Channel,
     /// Why the last connection failed.
     pub(super) fault: Fault,
+    /// `None`: any member may answer.
+    pub(super) identity: Option<Identity>,
 }
 
 /// Prepares the connection to a normalised endpoint. It is made when it is first used.
@@ -38,7 +41,7 @@ pub(super) fn connect(
         (None, Some(tls)) => prepared.connect_with_connector_lazy(tls.recording_to(&fault)),
         (None, None) => prepared.connect_with_connector_lazy(tls::PlainConnector(fault.clone())),
     };
-    Ok(Route { endpoint, origin, channel, fault })
+    Ok(Route { endpoint, origin, channel, fault, identity: None })
 }
 
 /// tonic's endpoint with our settings.
@@ -78,7 +81,11 @@ pub(super) async fn send(
         Ok(mut channel) => channel.call(request).await,
         Err(error) => Err(error),
     };
-    answer.map_err(|error| {
+    let checked = |body| match route.identity {
+        Some(identity) => identity.checking(body),
+        None => body,
+    };
+    answer.map(|answer| answer.map(checked)).map_err(|error| {
         let unexplained =
             || Status::new(Code::Unavailable, format!("{}: {}", route.endpoint, chain(&error)));
         let status = route.fault.status(&route.endpoint).unwrap_or_else(unexplained);

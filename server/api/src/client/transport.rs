@@ -12,6 +12,7 @@
 //! - The token never appears in an error.
 
 use super::choice::Choice;
+use super::identity::Identity;
 use super::login::{Login, Refusal, Token};
 use super::mark::inherit;
 use super::route::{Route, send};
@@ -95,6 +96,25 @@ impl Transport {
         Transport { routes, choice: Arc::default(), login, deadlines, unreached: Arc::default() }
     }
 
+    /// The same connections, on which only this member may answer.
+    pub(super) fn only(&self, identity: Identity) -> Transport {
+        let pinned = |route: &Route| Route { identity: Some(identity), ..route.clone() };
+        Transport::new(self.routes.iter().map(pinned).collect(), self.login.clone(), self.deadlines)
+    }
+
+    /// The connections of this one and of `others`, with the login of this one.
+    pub(super) fn with<'a>(&self, others: impl Iterator<Item = &'a Transport>) -> Transport {
+        let others = others.flat_map(|other| other.routes.to_vec());
+        let routes = self.routes.iter().cloned().chain(others).collect();
+        Transport::new(routes, self.login.clone(), self.deadlines)
+    }
+
+    /// The same, where an ordinary call may take as long as one that reads a whole database.
+    pub(super) fn patient(&self) -> Transport {
+        let deadlines = Deadlines { request: self.deadlines.walk, ..self.deadlines };
+        Transport { deadlines, ..self.clone() }
+    }
+
     /// The endpoints, as one text for messages.
     pub(super) fn names(&self) -> String {
         let names: Vec<&str> = self.routes.iter().map(|route| route.endpoint.as_str()).collect();
@@ -129,6 +149,13 @@ impl Transport {
     }
 
     async fn run(self, request: Request<Body>) -> Result<Response<Body>, Status> {
+        let wait = tracing::warn_span!(parent: None, "wait", what = "etcd", at = self.names(), answered = false);
+        let answer = self.run_in_time(request).await;
+        wait.record("answered", answer.is_ok());
+        answer
+    }
+
+    async fn run_in_time(self, request: Request<Body>) -> Result<Response<Body>, Status> {
         let path = request.uri().path().to_owned();
         let Some(deadline) = self.deadline(&path) else {
             return self.pass_through(request).await;

@@ -165,6 +165,8 @@ impl Audit<'_> {
         keys: &mut BTreeMap<Vec<u8>, Key>,
     ) -> Result<LeaseChanges, SalvageError> {
         let (mut changes, mut old_revoked) = (LeaseChanges::new(), 0);
+        let mut outliving = self.leases_after_anchor()?;
+        outliving.extend(keys.values().filter(|key| key.record.is_some()).map(|key| key.lease));
         for entry in entries.iter().filter(|entry| entry.changes_data()) {
             let request = self.remains.log.request(entry)?;
             let is_granted = match self.access.permission(machine, entry.index, &request) {
@@ -179,7 +181,11 @@ impl Audit<'_> {
                 let granted = request.request.lease_grant.map(|grant| grant.id);
                 let was_refused = !is_admin
                     && entry.index <= checkpoint.index
-                    && revoked.is_some_and(|id| checkpoint.has_lease(id))
+                    && revoked.is_some_and(|id| {
+                        // Records outlive their lease only until a later request revokes it.
+                        let is_repeated = self.remains.log.revoked.get(&id) > Some(&entry.index);
+                        checkpoint.has_lease(id) || is_repeated && outliving.contains(&id)
+                    })
                     || (!is_granted || self.has_new_term(entry.index, checkpoint.index))
                         && granted.is_some_and(|id| !checkpoint.knows_lease(id, &self.remains.log));
                 if !was_refused {

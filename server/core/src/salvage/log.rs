@@ -105,7 +105,7 @@ pub(super) struct Log {
     pub(super) puts: HashMap<Fingerprint, Option<u64>>,
     /// The checksums of the keys that are put with their old value.
     pub(super) kept_values: HashSet<u32>,
-    /// For each lease, the first entry that revokes it.
+    /// For each lease, the last entry that asks to revoke it. Earlier ones may have been refused.
     pub(super) revoked: HashMap<i64, u64>,
     /// The checksums of all keys that a request writes or compares.
     pub(super) keys: HashSet<u32>,
@@ -266,7 +266,7 @@ impl Log {
             self.puts.entry(fingerprint).or_insert(Some(index)).take_if(|other| *other != index);
         }
         if let Some(revoke) = request.lease_revoke {
-            self.revoked.entry(revoke.id).or_insert(index);
+            self.revoked.insert(revoke.id, index);
         }
         if let Some(compaction) = &request.compaction {
             self.compactions.push((index, compaction.revision.max(-1)));

@@ -103,9 +103,15 @@ impl ReclaimLock {
     /// Whether this content follows `number`. A caller that was paused can create a number again
     /// that was deleted since, so the listing decides.
     async fn advance(&self, number: u64, content: Bytes) -> Result<bool, StoreError> {
-        match self.store.put_new(&self.name(number + 1), content.clone()).await {
-            Ok(()) | Err(StoreError::AlreadyExists { .. }) => {}
-            Err(error) => return Err(error),
+        let (name, began) = (self.name(number + 1), Instant::now());
+        while let Err(error) = self.store.put_new(&name, content.clone()).await {
+            match error {
+                StoreError::AlreadyExists { .. } => break,
+                _ if error.is_temporary() && began.elapsed() < RENEW_EVERY => {
+                    sleep(ASK_EVERY).await;
+                }
+                _ => return Err(error),
+            }
         }
         let has_won = self.newest().await? == (number + 1, content);
         if has_won {

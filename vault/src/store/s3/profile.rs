@@ -1,18 +1,17 @@
 //! Reads credentials from ~/.aws/credentials and ~/.aws/config, in the format of Amazon's own
 //! tools.
 //!
-//! Both files are lists of `[sections]` with `name = value` lines. In `config`, sections are called
-//! `[profile NAME]`. Indented lines belong to the value above them and are ignored. Values are
+//! Both files are lists of `[sections]` with `name = value` or `name: value`. In `config`, they are
+//! `[profile NAME]`. Lines with a deeper indent belong to the setting above them. Values are
 //! wiped when they are dropped. A profile that gets its keys in another way (single sign-on, a
 //! command, a role) gives another error than one without keys.
 
+use crate::store::environment::read_file;
+use holdfast_policies::document::read_text;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
-/// Longest file that is read.
-const LIMIT_BYTES: u64 = 1 << 20;
 /// Settings that provide a profile's keys if the file has none.
 const OTHER_SOURCES: [&str; 5] =
     ["sso_session", "sso_start_url", "credential_process", "role_arn", "web_identity_token_file"];
@@ -23,6 +22,8 @@ pub(super) struct Profile {
     /// Whether a variable has named it.
     is_chosen: bool,
     settings: BTreeMap<String, Zeroizing<String>>,
+    /// For each `[services NAME]`, the URL that it has for S3.
+    services: BTreeMap<String, Option<String>>,
     /// The names of all profiles.
     known: BTreeSet<String>,
 }
@@ -39,12 +40,27 @@ impl Profile {
         self.settings.get(name).map(|value| value.as_str()).filter(|value| !value.is_empty())
     }
 
+    /// The URL of its S3 server.
+    ///
+    /// # Errors
+    /// It names a section that is missing.
+    pub(super) fn server(&self) -> Result<Option<&str>, String> {
+        let Some(section) = self.get("services") else { return Ok(self.get("endpoint_url")) };
+        let found = self.services.get(section).ok_or_else(|| {
+            format!("profile {:?} names [services {section}], which ~/.aws/config lacks", self.name)
+        })?;
+        Ok(found.as_deref().or(self.get("endpoint_url")))
+    }
+
     /// Whether it has keys.
     ///
     /// # Errors
-    /// It was chosen, and does not exist or has no keys of its own.
+    /// It was chosen, and does not exist or has no keys of its own; or it has a role.
     pub(super) fn logs_in(&self) -> Result<bool, String> {
-        if self.get("aws_access_key_id").and(self.get("aws_secret_access_key")).is_some() {
+        let has_keys =
+            self.get("aws_access_key_id").and(self.get("aws_secret_access_key")).is_some();
+        // With a role, its keys are only good for assuming that.
+        if has_keys && self.get("role_arn").is_none() {
             return Ok(true);
         }
         let (name, other) = (&self.name, OTHER_SOURCES.iter().find(|way| self.get(way).is_some()));
@@ -67,7 +83,7 @@ impl Profile {
                 )
             }
         };
-        match (self.is_chosen, other) {
+        match (self.is_chosen || has_keys, other) {
             (true, _) => return Err(why),
             // The machine may have a role that provides credentials.
             (false, Some(_)) => tracing::warn!("{why}"),
@@ -79,39 +95,56 @@ impl Profile {
 
 /// A file's text; empty if the file does not exist.
 fn read(file: &Path) -> Zeroizing<String> {
-    let mut text = Zeroizing::new(String::new());
-    let opened = std::fs::File::open(file);
-    let outcome = opened.and_then(|opened| opened.take(LIMIT_BYTES).read_to_string(&mut text));
-    match outcome {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+    let text = read_file(file).and_then(|bytes| {
+        Ok(Zeroizing::new(read_text(&bytes).map_err(std::io::Error::other)?.into_owned()))
+    });
+    text.unwrap_or_else(|error| {
+        if error.kind() != std::io::ErrorKind::NotFound {
             tracing::warn!("cannot read {}: {error}", file.display());
-            Zeroizing::default()
         }
-        _ => text,
-    }
+        Zeroizing::default()
+    })
 }
 
 fn find(credentials: &str, config: &str, wanted: &str) -> Profile {
-    let (mut settings, mut known) = (BTreeMap::new(), BTreeSet::new());
+    let (mut settings, mut services, mut known) =
+        (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
     // Values in `credentials` take precedence.
     for text in [config, credentials] {
-        let mut here = false;
+        // The section, and the indent and the name of the last setting in it.
+        let (mut section, mut outer) = (("", ""), None::<(usize, &str)>);
         for line in text.trim_start_matches('\u{feff}').lines() {
-            if let Some(section) = line.trim().strip_prefix('[') {
-                let name = section.split(']').next().unwrap_or_default().trim();
-                let name = name.strip_prefix("profile ").unwrap_or(name).trim().trim_matches('"');
-                here = name == wanted;
-                known.insert(name.to_owned());
-            } else if here
-                && !line.starts_with([' ', '\t', '#', ';'])
-                && let Some((name, value)) = line.split_once('=')
+            let (indent, line) = (line.len() - line.trim_start().len(), line.trim());
+            let parent = outer.filter(|(own, _)| *own < indent).map(|(_, name)| name);
+            if let Some(title) = line.strip_prefix('[') {
+                let title = title.split(']').next().unwrap_or_default().trim();
+                let kind =
+                    title.split_once(' ').filter(|it| ["profile", "services"].contains(&it.0));
+                let (kind, name) = kind.unwrap_or(("profile", title));
+                (section, outer) = ((kind, name.trim().trim_matches('"')), None);
+                match kind {
+                    "services" => _ = services.entry(section.1.to_owned()).or_default(),
+                    _ => _ = known.insert(section.1.to_owned()),
+                }
+            } else if let Some((name, value)) = line.split_once(['=', ':'])
+                && !line.starts_with(['#', ';'])
             {
-                let value = Zeroizing::new(value.trim().to_owned());
-                settings.insert(name.trim().to_ascii_lowercase(), value);
+                let (name, value) = (name.trim(), value.trim());
+                outer = outer.filter(|_| parent.is_some()).or(Some((indent, name)));
+                match (section, parent) {
+                    (("profile", own), None) if own == wanted => {
+                        settings
+                            .insert(name.to_ascii_lowercase(), Zeroizing::new(value.to_owned()));
+                    }
+                    (("services", own), Some("s3")) if name == "endpoint_url" => {
+                        services.insert(own.to_owned(), Some(value.to_owned()));
+                    }
+                    _ => {}
+                }
             }
         }
     }
-    Profile { name: wanted.to_owned(), is_chosen: false, settings, known }
+    Profile { name: wanted.to_owned(), is_chosen: false, settings, services, known }
 }
 
 #[cfg(test)]
@@ -138,6 +171,29 @@ mod tests {
         assert_eq!(keys(&profile), ("AKIA2", "two"));
         assert_eq!(profile.get("aws_session_token"), Some("t=="));
         assert_eq!(profile.get("endpoint_url"), Some("https://s3.example.com"));
+    }
+
+    #[test]
+    fn the_server_for_s3_goes_before_that_for_all_services() {
+        let server = |config: &str| {
+            let config = format!("[default]\n  endpoint_url: http://all\n{config}");
+            find("", &config, "default").server().map(|url| url.unwrap().to_owned())
+        };
+        let services = "  services = own\n[services own]\nsts =\n  endpoint_url = http://sts\n";
+        assert_eq!(server("").unwrap(), "http://all");
+        assert_eq!(server(services).unwrap(), "http://all");
+        assert_eq!(
+            server(&format!("{services}s3 =\n\tendpoint_url=http://s3")).unwrap(),
+            "http://s3"
+        );
+        assert!(server("services = own").unwrap_err().contains("[services own]"));
+    }
+
+    #[test]
+    fn the_keys_beside_a_role_are_not_used() {
+        let why =
+            find(CREDENTIALS, "[default]\nrole_arn = arn:aws:iam::1:role/a", "default").logs_in();
+        assert!(why.unwrap_err().contains("role_arn"));
     }
 
     #[test]
