@@ -30,12 +30,12 @@ PARTIES = ["store", "replica", "member", "kms", "agent"]
 COMMANDS = """backup; setup VAULT --keys KEYS; agent --reload; config init --config new.yaml --to VAULT --keys KEYS --endpoints ETCD
 config check --connect; status; snapshots; drill; drills; doctor; top; reclaim --yes; get /a; ls /; diff 1 now; log /a; deleted /
 revert /a --revision 1 --dry-run; kube get pods; kube log pod/a; kube diff 1 now; kube deleted; kube undelete namespace/a --dry-run
-kube revert pod/a --dry-run; kube serve -- true; files ls; files extract out; files diff; files restore --dry-run; files forget a
+kube revert pod/a --dry-run; kube serve -- true; files ls; files extract out; files diff; files restore --time now --dry-run; files forget a
 recover --dry-run; restore --data-dir data; salvage ../etcd --from VAULT --keys KEYS; undo --data-dir none
 grow --endpoints ETCD --add b=http://127.0.0.1:2390 --dry-run; join --endpoints ETCD --name b --peer-url http://127.0.0.1:2390 --dry-run
-vault init VAULT --keys KEYS; vault check; vault prune; vault pack; vault stats; vault pin 1; vault unpin 1; vault keys; vault rewrap
+vault init VAULT --keys KEYS; vault check; vault prune; vault pack; vault stats; vault pin 1 --reason a; vault unpin 1; vault keys; vault rewrap
 vault export --to out.db; vault copy --to copy; store doctor VAULT; fleet VAULT --keys KEYS
-member status; member recover --yes; member join --yes; member leave --yes; member clean --yes; member forget-vault --yes
+member status; member recover; member join; member leave; member clean; member forget-vault
 ctl --endpoints ETCD get a; ctl --endpoints ETCD defrag --cluster --command-timeout=10m; ctl --endpoints ETCD snapshot save out.db"""
 # These go on without end, so they are run only against what they need at once.
 SERVERS = {

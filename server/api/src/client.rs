@@ -45,6 +45,9 @@ use std::sync::Arc;
 use tonic::{Code, Response, Status};
 use transport::Deadlines;
 
+/// The proxy passes this refusal on without its code.
+const EMPTY_KEY: &str = "key is not provided";
+
 /// A client of a cluster. Cheap to clone; clones share connections and login.
 #[derive(Debug, Clone)]
 pub struct Client {
@@ -260,7 +263,9 @@ impl Member {
         let request = TxnRequest { compare: vec![Compare::default()], ..TxnRequest::default() };
         match self.check("Txn", self.kv().txn(request).await) {
             Ok(_) => Err(ClientError::Namespace { endpoint: self.endpoint.clone() }),
-            Err(error) if error.code() == Some(Code::InvalidArgument) => Ok(()),
+            Err(ClientError::Call { status, .. }) if status.message().ends_with(EMPTY_KEY) => {
+                Ok(())
+            }
             Err(error) => Err(error),
         }
     }

@@ -290,15 +290,18 @@ impl Checks {
                 _ => Services::of(layout).is_etcd_pod(process),
             })
         };
-        let urls = layouts[0]
-            .etcd
-            .iter()
-            .flat_map(|etcd| [etcd.command.peer_urls(), etcd.command.client_urls()]);
-        let urls = Vec::from_iter(urls.flatten());
-        let mut places = Vec::from_iter(urls.iter().filter_map(|url| host_and_port(url)));
-        for (host, _) in
-            places.iter().take(1).filter(|it| !addresses(&it.0).into_iter().any(is_local))
-        {
+        let command = layouts[0].etcd.as_ref().map(|etcd| &etcd.command);
+        let peer = command.and_then(|it| host_and_port(it.peer_urls().first()?));
+        // An advertised URL may be that of a balancer, which runs here too.
+        let listening = |command: &Command, (flag, advertised): (&str, Vec<String>)| {
+            Some(command.urls(flag)).filter(|urls| !urls.is_empty()).unwrap_or(advertised)
+        };
+        let urls = command.into_iter().flat_map(|it| {
+            [("listen-peer-urls", it.peer_urls()), ("listen-client-urls", it.client_urls())]
+                .map(|side| listening(it, side))
+        });
+        let mut places = Vec::from_iter(urls.flatten().filter_map(|url| host_and_port(&url)));
+        if let Some((host, _)) = peer.filter(|it| !addresses(&it.0).into_iter().any(is_local)) {
             self.refuse([format!("{host}, in etcd's peer URL, does not lead to this machine")]);
         }
         places.retain(|_| processes(is_etcd).is_empty());

@@ -13,6 +13,7 @@ use super::checkpoint::Checkpoint;
 use super::files::Files;
 use super::log::{Entry, Kind, Log};
 use super::machine::Machine;
+use crate::alarm::Alarms;
 use crate::auth::AuthError;
 use crate::backend::shared;
 use crate::buckets::{AUTH, AUTH_ROLES, AUTH_USERS};
@@ -38,6 +39,10 @@ pub(super) struct Access {
     changes: Vec<(u64, u64)>,
     /// The last one that concerns every user: an alarm, or authentication turned on or off.
     last_switch: u64,
+    /// From each of these entries on, at least these alarms were raised.
+    alarms: Vec<(u64, Alarms)>,
+    /// Where an entry may be lost, which may have ended an alarm.
+    term_starts: Vec<u64>,
     /// Whether the release may check less in a transaction than the state machine does.
     is_before_3_6: bool,
     /// Before this entry, the WAL may lack a change that the checkpoint has.
@@ -47,9 +52,15 @@ pub(super) struct Access {
 impl Access {
     pub(super) fn of(log: &Log, checkpoint: &Checkpoint) -> Result<Access, SalvageError> {
         let mut access = Access { is_before_3_6: checkpoint.is_before_3_6(), ..Access::default() };
+        access.term_starts = log.term_starts(checkpoint.index).to_vec();
         for entry in contained(log, checkpoint) {
             let EntryRequest { auth_revision, request, .. } = *log.request(entry)?;
             access.changes.push((entry.index, auth_revision));
+            if let Some(alarm) = &request.alarm {
+                let mut raised = access.alarms_at(entry.index).cloned().unwrap_or_default();
+                raised.apply(alarm);
+                access.alarms.push((entry.index, raised));
+            }
             if request.alarm.is_some()
                 || request.auth_enable.is_some()
                 || request.auth_disable.is_some()
@@ -58,6 +69,14 @@ impl Access {
             }
         }
         Ok(access)
+    }
+
+    /// The alarms that the WAL shows to be raised at an entry.
+    fn alarms_at(&self, index: u64) -> Option<&Alarms> {
+        let (since, raised) =
+            self.alarms[..self.alarms.partition_point(|it| it.0 < index)].last()?;
+        let term = |index| self.term_starts.partition_point(|start| *start <= index);
+        (term(*since) == term(index)).then_some(raised)
     }
 
     pub(super) fn permission(
@@ -72,7 +91,12 @@ impl Access {
             shared(&machine.state.auth).check_authenticated(&Default::default()).is_err();
         match (next, checked) {
             (Some(&(next, _)), _) if next == index => Permission::Skipped,
-            _ if index < self.last_switch => Permission::Unknown,
+            _ if index < self.last_switch => {
+                match self.alarms_at(index).map(|raised| raised.check(&entry.request)) {
+                    Some(Err(_)) => Permission::Skipped,
+                    _ => Permission::Unknown,
+                }
+            }
             (_, Err(_)) if index < self.complete_from => Permission::Unknown,
             (_, Err(ApplyError::Alarm(_))) => Permission::Skipped,
             (Some(&(_, revision)), _) if has_users && entry.request.lease_grant.is_none() => {

@@ -78,7 +78,10 @@ impl Database {
 
         let newest = scan.records.iter().map(|record| record.main).max().unwrap_or(0);
         let marked = roots.iter().map(|root| root.marks.effective()).max();
-        let requested = log.compactions.iter().map(|(_, revision)| *revision);
+        // A root has the mark of each compaction before it that etcd has not refused.
+        let marked_through = roots.iter().filter(|root| root.fits_log).map(|root| root.index).max();
+        let later = log.compactions.iter().filter(|(index, _)| Some(*index) >= marked_through);
+        let requested = later.map(|(_, revision)| *revision);
         let requested = requested.filter(|revision| *revision <= newest).max();
         database.compacted = marked.max(requested).unwrap_or(newest);
 

@@ -5,7 +5,7 @@
 //! record has confirmed. After the last such record, the revisions that compares name are the only
 //! check: a client has read each of them from its key.
 
-use holdfast_api::etcdserverpb::InternalRaftRequest;
+use holdfast_api::etcdserverpb::{InternalRaftRequest, RangeRequest};
 use holdfast_api::mvccpb::Event;
 use holdfast_api::mvccpb::event::EventType;
 
@@ -16,7 +16,7 @@ use super::checkpoint::Checkpoint;
 use super::files::{Fingerprint, Located, Place, find, split_after};
 use super::log::{Entry, Kind};
 use super::machine::Machine;
-use super::writes::Writes;
+use super::writes::{Write, Writes};
 use super::{Doubt, Remains, SalvageError};
 use crate::backend::shared;
 use crate::buckets::SmallBuckets;
@@ -111,7 +111,8 @@ impl Replay<'_> {
             }
             Some(next) => {
                 let key = self.remains.files.user_key(next)?;
-                all.can_give(&key, next) || next.is_tombstone && leased.contains(&key)
+                let fits = all.can_give(&key, next) || next.is_tombstone && leased.contains(&key);
+                fits && !self.deletes_more(machine, &all, leased.len(), next.main)
             }
             None if self.is_complete && entry.index <= self.remains.database.applied_index => false,
             None => {
@@ -121,6 +122,23 @@ impl Replay<'_> {
             }
         };
         Ok(if was_allowed { machine.apply(&request)? } else { Vec::new() })
+    }
+
+    /// Whether a request with one deletion, or the end of a lease with so many keys, would write
+    /// more tombstones than `revision` has records.
+    fn deletes_more(&self, machine: &Machine, all: &Writes, leased: usize, revision: i64) -> bool {
+        let count = match all.writes[..] {
+            [(write @ Write::Delete(_), _)] => {
+                let (key, range_end) = (write.range().0.to_vec(), write.range().1.to_vec());
+                let request =
+                    RangeRequest { key, range_end, count_only: true, ..Default::default() };
+                let found = machine.store.handle().range(&request);
+                found.map_or(0, |found| found.count.try_into().unwrap_or(0))
+            }
+            _ => leased,
+        };
+        let records = split_after(split_after(self.survivors, revision).0, revision - 1).1;
+        self.is_complete && count > records.len()
     }
 
     /// Applies the `entries` that follow the anchor, until the first contradiction.
@@ -166,7 +184,8 @@ impl Replay<'_> {
             let agrees = events.is_empty() || replayed.add(remains, survivors, &events)?;
             let is_wrong_guess = replayed.has_guessed
                 && self.is_complete
-                && (1..events.len() as u64).contains(&(replayed.confirmed - before));
+                && ((1..events.len() as u64).contains(&(replayed.confirmed - before))
+                    || entry.index <= applied && revision > remains.database.revision());
             if !agrees || is_wrong_guess {
                 remains.is_tail_disputed.update(|is_disputed| is_disputed || !is_committed);
                 let (end, outcome) = (replayed.last_match, Outcome::Contradicted(replayed.end));
