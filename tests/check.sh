@@ -12,13 +12,13 @@
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 
-regular=(test lint upstream lifecycle salvage appliance monitoring packages)
+regular=(test lint upstream lifecycle salvage members appliance monitoring packages)
 # `install` replaces the binary, so it is the last.
 slow=(runbooks recovery kube common faults e2e install)
 # What each stage needs of tests/peers/build.sh. `upstream` also needs all that it builds by default.
 declare -A tools=(
   [lint]=cargo-deny [upstream]='kube-apiserver kubectl' [lifecycle]=etcd-3.6 [monitoring]=etcd-3.6 [packages]=helm
-  [salvage]=etcd-3.6 [appliance]=etcd-3.6 [runbooks]='etcd-3.6 versitygw' [recovery]='etcd-3.6 versitygw helm'
+  [salvage]=etcd-3.6 [members]='etcd-3.6 etcd-3.5' [appliance]=etcd-3.6 [runbooks]='etcd-3.6 versitygw' [recovery]='etcd-3.6 versitygw helm'
   [kube]='etcd-3.6 kube-apiserver kube-controller-manager kubectl helm'
   [common]='etcd-3.6 etcd-3.5 etcd-suites' [e2e]='etcd-3.6 etcd-3.5 etcd-suites'
 )
@@ -53,7 +53,12 @@ stage_lifecycle() {
   lifecycle --seed 135 --steps wipe:10 && lifecycle --seed 246 --steps write:10,start,fill:1 &&
     lifecycle --seed 1 --steps users:1,gap:9,roll-back:1,hole:4 && lifecycle --seed 1 --seconds 80
 }
-stage_salvage() { tests/salvage.py --versions 3.6 --periods 2 --cuts 6 && tests/salvage.py --versions 3.6 --history 0 3 5 27 44 56 62 95 346; }
+stage_salvage() {
+  tests/salvage.py --versions 3.6 --periods 2 --cuts 6 && tests/salvage.py --versions 3.6 --history 0 3 5 27 44 56 62 95 346 &&
+    tests/salvage.py --versions 3.6 --refusals --history 8 35 1 2 3
+}
+# On a busy machine a command may be late, but without its limits it is silent for minutes.
+stage_members() { tests/members.py --seed "$((seed % 36))" --count 2 && tests/silence.py --seconds 45 --at-once 30; }
 stage_appliance() { tests/appliance.py --turn "$((seed / ${#slow[@]}))"; }
 stage_monitoring() { tests/monitoring.sh; }
 stage_packages() { tests/installing.sh package image chart; }
@@ -121,7 +126,7 @@ side_by_side build tools
 if [[ $(result build) = *passed && $(result tools) = *passed ]]; then
   side_by_side test lint
   # Each of these keeps both processors busy, and has time limits.
-  for stage in upstream lifecycle salvage appliance monitoring packages "${slow[@]}"; do run "$stage"; done
+  for stage in upstream lifecycle salvage members appliance monitoring packages "${slow[@]}"; do run "$stage"; done
 fi
 
 printf '\ncheck: %d:%02d minutes, SEED=%s, server: %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$seed" "${HOLDFAST_ONE_SERVER:-both}"

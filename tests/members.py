@@ -203,6 +203,14 @@ class Cluster(contextlib.ExitStack):
             int(self.call(n, "maintenance/status")["dbSizeInUse"]) < 1_000_000 for n in VOTERS))
         self.judge_defragmentation("reclaim", "--endpoints", self.endpoint, "--yes", "--accept-partial")
 
+    def judge_namespace(self):
+        """Its watches and reads have other keys than its snapshots."""
+        self.spawn(PEERS / f"etcd-{self.version}", "grpc-proxy", "start", f"--endpoints={self.url(1)}", "--namespace=/tenant",
+                   f"--listen-addr={FRONT}:{HIDDEN_PORT}")
+        until("the proxy", lambda: not socket.create_connection((FRONT, HIDDEN_PORT)).close())
+        code, text = self.holdfast("backup", "--endpoints", f"{FRONT}:{HIDDEN_PORT}", "--to", "vault", "--keys", "keys.yaml")
+        self.expect(code == 1 and "--namespace" in text, "it takes the keys of a namespace for etcd's")
+
     def recover(self, *flags):
         """Plans the recovery of the first member's machine."""
         mounts = "mount --bind etc /etc && mount --bind lib /var/lib && mount --bind run /run && exec \"$@\""
@@ -228,6 +236,7 @@ class Cluster(contextlib.ExitStack):
         (self.folder / "keys.yaml").write_text(KEYS)
         code, _ = self.holdfast("backup", "--endpoints", self.endpoint, "--to", "vault", "--keys", "keys.yaml", "--init")
         self.expect(code in (0, 3), "the backup fails")
+        self.judge_namespace()
         until("a write that the vault lacks", lambda: self.call(3, "kv/put", key=b"/order", value=b"paid"))
 
         self.lose(1)

@@ -1,12 +1,14 @@
 """Changes of the server or the release under writes, and what the supervisor of etcd promises."""
 
+import http.server
 import itertools
 import os
 import signal
+import threading
 from collections.abc import Callable
 from pathlib import Path
 
-from members import HOLDFAST, Cluster, Member, children, stop, wait_for, wipe
+from members import HOLDFAST, Cluster, Member, children, start, stop, wait_for, wipe
 
 
 def roll(cluster: Cluster, change: Callable[[Member], None]) -> None:
@@ -51,6 +53,39 @@ def silent_supervisor() -> None:
     cluster.heals(keys)
 
 
+class Forbidding(http.server.BaseHTTPRequestHandler):
+    def do_POST(self) -> None:
+        self.rfile.read(int(self.headers["Content-Length"]))
+        self.send_error(403)
+
+
+def proxy_that_forbids() -> None:
+    """Upstream's etcd takes any 403 for its removal."""
+    Cluster.server = "3.6"
+    cluster = Cluster(3)
+    first, second, third = cluster.begin()
+    before = cluster.id()
+    stop(second, third)
+    proxy = http.server.ThreadingHTTPServer((third.host, 2380), Forbidding)
+    threading.Thread(target=proxy.serve_forever, daemon=True).start()
+    wait_for("the end of etcd", lambda: "as if it had been removed" in first.log.read_text())
+    proxy.shutdown()
+    proxy.server_close()
+    start(second, third)
+    cluster.heals(set())
+    assert cluster.id() == before and not list(Path().glob("*/etcd/member.*/snap"))
+
+
+def hanging_etcd() -> None:
+    Cluster.server = "3.6"
+    cluster = Cluster(3)
+    cluster.login["hashTimeout"] = "20s"
+    third = cluster.begin()[2]
+    os.kill(etcd := third.child("etcd-3.6"), signal.SIGSTOP)
+    wait_for("the end of etcd", lambda: not Path(f"/proc/{etcd}/exe").exists())
+    cluster.heals(set())
+
+
 def rolling_upgrade() -> None:
     Cluster.server = "bundled"
     cluster = Cluster(3)
@@ -61,6 +96,6 @@ def rolling_upgrade() -> None:
     cluster.stored()
 
 
-SERVERS = [switch_of_servers, silent_supervisor]
+SERVERS = [switch_of_servers, silent_supervisor, proxy_that_forbids, hanging_etcd]
 if os.environ.get("HOLDFAST_EARLIER"):
     SERVERS.append(rolling_upgrade)

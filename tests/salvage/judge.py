@@ -134,7 +134,11 @@ class Judge:
             return any(all(found.keys.get(key) == state.keys.get(key) or any(it.keys.get(key) != state.keys.get(key) for it in later)
                            for key in found.keys.keys() | state.keys.keys()) for state in then)
 
-        if not acts.faults and (verdict != "exact" or report["damage"] or not is_found(self.states[-1])) and self.is_sound():
+        # Its database has no term, so nothing shows that --force-new-cluster has replaced an entry which it had applied.
+        is_excused = acts.version == "3.4" and self.hole and "force-new-cluster" in acts.told
+        if is_excused and not acts.faults and verdict == "partial" and is_found(self.states[-1]):
+            self.counts[row, "partial but right, after etcd 3.4 has dropped an applied entry"] += 1
+        elif not acts.faults and (verdict != "exact" or report["damage"] or not is_found(self.states[-1])) and self.is_sound():
             self.fail("a sound member is not exact and undamaged", text)
         elif verdict == "exact" and not any(map(is_found, self.states[self.shown:])):
             if any(map(is_found, blind[-1:])) and self.shown == self.held:

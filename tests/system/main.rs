@@ -20,6 +20,7 @@ mod etcd_3_4;
 mod failures;
 mod first_backup;
 mod fleet;
+mod full_disk;
 mod growth;
 mod harness;
 mod inits;

@@ -88,6 +88,31 @@ impl Certificate {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rcgen::BasicConstraints::Unconstrained;
+    use rcgen::{CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
+
+    #[test]
+    fn an_authority_counts_if_a_certificate_in_use_depends_on_it() {
+        let make = |name: &str, year, by: Option<&Issuer<'_, KeyPair>>| {
+            let (mut own, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+            own.distinguished_name.push(DnType::CommonName, name);
+            (own.is_ca, own.not_after) = (IsCa::Ca(Unconstrained), date_time_ymd(year, 1, 1));
+            own.use_authority_key_identifier_extension = true;
+            let signed = by.map_or_else(|| own.self_signed(&key), |by| own.signed_by(&key, by));
+            (signed.unwrap().pem(), Issuer::new(own, key))
+        };
+        let (old_root, _) = make("root", 2001, None);
+        let (root, by_root) = make("root", 2040, None);
+        let (middle, by_middle) = make("middle", 2030, Some(&by_root));
+        let folder = tempfile::tempdir().unwrap();
+        let [leaf, trusted] = ["leaf", "trusted"].map(|name| folder.path().join(name));
+        std::fs::write(&trusted, [old_root, root, middle].concat()).unwrap();
+        for (by, year) in [(&by_root, "2040"), (&by_middle, "2030")] {
+            std::fs::write(&leaf, make("leaf", 2050, Some(by)).0).unwrap();
+            let found = Certificate::of_authorities(&trusted, &[Certificate::of_file(&leaf)]);
+            assert!(text::time(found.validity.unwrap().until_ms + 86_400_000).contains(year));
+        }
+    }
 
     #[test]
     fn the_notice_is_a_fifth_of_the_lifetime_within_limits() {

@@ -65,3 +65,47 @@ fn silent(time: Duration) -> HttpError {
     let cause = std::io::Error::other(format!("no response for {}s", time.as_secs()));
     HttpError::new(HttpErrorKind::Unknown, cause)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::Bytes;
+    use futures::StreamExt;
+    use http_body_util::StreamBody;
+    use tokio::time::sleep;
+
+    /// Sends its head, and then each byte of its body, after so many seconds.
+    #[derive(Debug)]
+    struct Server(u64, Vec<u64>);
+
+    #[async_trait]
+    impl HttpService for Server {
+        async fn call(&self, _: HttpRequest) -> Result<HttpResponse, HttpError> {
+            sleep(Duration::from_secs(self.0)).await;
+            let pieces = futures::stream::iter(self.1.clone()).then(async |seconds| {
+                sleep(Duration::from_secs(seconds)).await;
+                Ok(hyper::body::Frame::data(Bytes::from_static(b"x")))
+            });
+            Ok(HttpResponse::new(HttpResponseBody::new(StreamBody::new(pieces))))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silence_ends_a_request_and_slowness_does_not() {
+        for (query, bytes, server, works) in [
+            ("", 0, Server(14, vec![14; 100]), true),
+            ("", 0, Server(16, vec![]), false),
+            ("", 0, Server(0, vec![1, 16]), false),
+            ("", 8 << 20, Server(200, vec![]), true),
+            ("?uploadId=1", 0, Server(100, vec![100]), true),
+        ] {
+            let mut request = HttpRequest::new(vec![0; bytes].into());
+            *request.uri_mut() = format!("http://store/a{query}").parse().unwrap();
+            *request.method_mut() = "POST".parse().unwrap();
+            let (name, client) =
+                (format!("{server:?}"), Client { inner: HttpClient::new(server), limit: LIMIT });
+            let read = async { client.call(request).await?.into_body().bytes().await };
+            assert_eq!(read.await.is_ok(), works, "{name}");
+        }
+    }
+}

@@ -173,15 +173,6 @@ impl Roster {
         Err(Unreached { errors, is_silent })
     }
 
-    /// Connects to each of `members`, at the same time.
-    pub async fn reach_all<'a>(
-        &self,
-        members: impl Iterator<Item = &'a proto::Member>,
-        settings: &ClientConfig,
-    ) -> Vec<Result<Member, Unreached>> {
-        join_all(members.map(async |member| Ok(self.reach(member, settings, &[]).await?.0))).await
-    }
-
     /// Makes a connection that may be a balancer's into one to the member with this id.
     ///
     /// # Errors
