@@ -29,7 +29,7 @@ backup
 #[test]
 #[ignore = "needs user namespaces"]
 fn a_prune_frees_a_disk_that_backups_have_filled() {
-    let site = Site::new();
+    let site = Site::on_disk();
     let done = Command::new("unshare")
         .args(["-rnmpf", "--kill-child", "--mount-proc", "bash", "-ec", SCRIPT])
         .args([env!("CARGO_BIN_EXE_holdfast").into(), site.path("keys.yaml")])
