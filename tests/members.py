@@ -32,7 +32,7 @@ from machine import SYSTEMCTL
 
 HOLDFAST = os.path.abspath(os.environ.get("HOLDFAST_BIN", pathlib.Path(__file__).parent.parent / "target/debug/holdfast"))
 PORT, HIDDEN_PORT, FRONT = 22379, 32379, "10.9.0.9"
-VOTERS, LEARNER = (1, 2, 3), 4
+VOTERS, LEARNER, MOVED = (1, 2, 3), 4, 5
 SHARED = f"http://{FRONT}:{PORT}"
 ADVERTISED = {"own URLs": "OWN", "a shared URL first": f"{SHARED},OWN", "a shared URL last": f"OWN,{SHARED}",
               "only a shared URL": SHARED, "0.0.0.0": f"http://0.0.0.0:{PORT}", "localhost": f"http://localhost:{PORT}"}
@@ -140,7 +140,7 @@ class Cluster(contextlib.ExitStack):
         if self.front == "a TCP balancer":
             listener = self.enter_context(socket.create_server((FRONT, PORT)))
             self.callback(listener.shutdown, socket.SHUT_RDWR)
-            threading.Thread(target=balance, args=(listener, places), daemon=True).start()
+            threading.Thread(target=balance, args=(listener, [*places, self.place(MOVED)]), daemon=True).start()
         elif self.front == "a balancer of requests":
             folders = " ".join(f"{kind}_temp_path temp;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
             (self.folder / "nginx.conf").write_text(NGINX % (folders, " ".join("server %s:%d;" % it for it in places), FRONT, PORT))
@@ -247,12 +247,27 @@ class Cluster(contextlib.ExitStack):
         self.expect(plan and plan["way"] == "join", "it does not join the quorum")
         seen = sorted((name.split()[0], "serves" in state) for name, state in plan["members"][1:]) if plan else None
         expected = [("n2", True), ("n3", not self.hidden), *[("n4", False)] * self.has_learner]
-        self.expect(seen == expected, f"it has seen {seen}")
+        # A shared URL may happen to lead to the hidden member.
+        may_see = [(name, serves or name == "n3" and SHARED in ADVERTISED[self.advertised]) for name, serves in expected]
+        self.expect(seen in (expected, may_see), f"it has seen {seen}")
 
         self.lose(2)
         for lost in ("n2", "n2,n3"):
             code, text = self.recover("--lost", lost)
             self.expect(code == 1 and re.search("n3 has newer data|etcd runs on n[34]", text), "it passes over the member that runs")
+        if self.front == "a TCP balancer" and SHARED in ADVERTISED[self.advertised]:
+            self.judge_moved_cluster()
+
+    def judge_moved_cluster(self):
+        """The cluster has moved since the backup, and only the shared URL leads to it."""
+        for member in self.members.values():
+            member.kill()
+            member.wait()
+        listening = [f"--listen-client-urls={self.url(MOVED)}", f"--listen-peer-urls=http://10.9.0.{MOVED}:2380"]
+        self.spawn(*[word for word in self.command(3) if not word.startswith("--listen")], *listening, "--force-new-cluster")
+        until("the moved cluster", lambda: self.call(MOVED, "kv/put", key=b"a"))
+        code, text = self.recover("-o", "json", "--lost", "n2,n3" + ",n4" * self.has_learner)
+        self.expect(code == 1 or re.search('"way": *"join"', text), "it starts a second cluster")
 
 
 def main():
@@ -265,7 +280,7 @@ def main():
             return 77
         os.execvpe("unshare", ["unshare", "-rn", sys.executable, *sys.argv], {**os.environ, "MEMBERS_INSIDE": "1"})
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    for number in (*VOTERS, LEARNER, 9):
+    for number in (*VOTERS, LEARNER, MOVED, 9):
         subprocess.run(["ip", "address", "add", f"10.9.0.{number}/32", "dev", "lo"], check=True)
     failed = []
     for seed in range(options.seed, options.seed + options.count):

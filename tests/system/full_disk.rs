@@ -21,6 +21,9 @@ done
 ((count > 4 && count < 30))
 # Each of these leaves a wrapped key, as long as there is room for one.
 for _ in $(seq 30); do if backup; then exit 1; fi; done
+newest=$("$holdfast" snapshots --from small "${vault[@]}" -o json | grep -o '"number": *[0-9]*' | tail -1)
+"$holdfast" vault pin "${newest##*[ :]}" --reason test --from small "${vault[@]}"
+"$holdfast" vault unpin "${newest##*[ :]}" --from small "${vault[@]}"
 "$holdfast" vault check --from small "${vault[@]}" || true
 for _ in 1 2; do "$holdfast" vault prune --from small "${vault[@]}" --keep-last 2 --grace 0s; done
 backup

@@ -29,7 +29,9 @@ fn is_in_commands(source: &Source) -> bool {
 #[test]
 fn a_warning_is_a_caveat() {
     let labels = ["\"warning: ", " warning: {", "\\nwarning: ", "warn!("];
-    none("add a caveat to the outcome instead", &lines_with(&labels, is_in_commands));
+    // A wait is named while it lasts.
+    let applies = |source: &Source| is_in_commands(source) && source.name != "src/cli/waits.rs";
+    none("add a caveat to the outcome instead", &lines_with(&labels, applies));
 }
 
 #[test]

@@ -87,8 +87,6 @@ pub(crate) const MAX_LISTED: usize = 4_000_000;
 
 /// How many times longer than `call_timeout` a transfer to or from a bucket may go on.
 const SLOW_TRANSFER: u32 = 24;
-/// A call is given up after so many attempts that have each taken long to fail.
-const SLOW_ATTEMPTS: u32 = 2;
 
 /// How a store is opened, with its time limits and retries.
 #[derive(Debug, Clone)]
@@ -696,24 +694,16 @@ impl Store {
     where
         F: Future<Output = Result<T, StoreError>>,
     {
-        let (mut attempt, mut slow, _wait) = (1, 0, self.wait());
+        let (mut attempts, _wait) = (self.retry_policy.begin(), self.wait());
         loop {
-            let began = tokio::time::Instant::now();
-            let answer = match tokio::time::timeout(self.call_timeout(), call()).await {
-                Ok(answer) => answer,
-                Err(_) => Err(self.timeout_error(name)),
+            let error = match tokio::time::timeout(self.call_timeout(), call()).await {
+                Ok(Ok(answer)) => return Ok(answer),
+                Ok(Err(error)) => error,
+                Err(_) => self.timeout_error(name),
             };
-            slow += u32::from(began.elapsed() >= silence::LIMIT);
-            match answer {
-                Err(error)
-                    if slow < SLOW_ATTEMPTS && self.retry_policy.should_retry(attempt, &error) =>
-                {
-                    tracing::debug!(attempt, %error, "the call to the store failed, retrying");
-                }
-                other => return other,
+            if !attempts.go_on(&error).await {
+                return Err(error);
             }
-            self.pause(attempt).await;
-            attempt += 1;
         }
     }
 

@@ -36,6 +36,8 @@ const LOST_ENTRIES: &str = "Was the raft log corrupted, truncated, or lost?";
 /// After this time, an etcd that does not stop is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 const WATCH_EVERY: Duration = Duration::from_secs(10);
+/// A short `etcd.hashTimeout` must not make one late answer fatal.
+const LEAST_SILENCE: Duration = Duration::from_secs(60);
 /// A longer line of its log is passed on in parts.
 const MAX_LINE_BYTES: u64 = 1 << 16;
 
@@ -157,7 +159,7 @@ pub(super) async fn serve(
         }
         status.update(|current| current.server = Some(Running::Upstream(upstream.clone())));
         status.serves_clients();
-        upstream.until_silent(context.settings.agent.etcd.hash_timeout).await;
+        upstream.until_silent(context.settings.agent.etcd.hash_timeout.max(LEAST_SILENCE)).await;
     };
     let is_stopped = tokio::select! {
         _ = etcd.wait() => false,

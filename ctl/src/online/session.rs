@@ -73,7 +73,8 @@ impl Call {
     /// How to reach the members at their own URLs, which may have TLS where the endpoints do not.
     pub(super) fn settings(&self) -> Result<ClientConfig, Failure> {
         let mut config = self.config(self.args.list("endpoints"))?;
-        if config.tls.is_none() && !self.args.text("cacert").is_empty() {
+        let options = ["cacert", "cert", "insecure-skip-tls-verify"];
+        if config.tls.is_none() && options.iter().any(|name| self.args.is_given(name)) {
             config.tls = self.tls(&["https://".to_owned()])?;
         }
         Ok(ClientConfig { allows_plain_urls: true, ..config })

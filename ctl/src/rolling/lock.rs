@@ -55,7 +55,10 @@ impl Lock {
                     let request = LeaseTimeToLiveRequest { id: ID, keys: false };
                     let lease = client.lease().lease_time_to_live(request).await?.into_inner();
                     let idle = lease.granted_ttl - lease.ttl;
-                    if lease.granted_ttl <= 0 || idle > Lock::TTL.as_secs().cast_signed() {
+                    if lease.granted_ttl <= 0 {
+                        return Ok(None);
+                    } else if idle > Lock::TTL.as_secs().cast_signed() {
+                        say(format!("Passing over a lock that nobody has renewed for {idle}s."));
                         return Ok(None);
                     }
                 }

@@ -37,8 +37,8 @@ pub use recover::{Recovered, recover};
 use crate::support::{label, text};
 pub(crate) use place::free_name;
 
-/// About a minute.
-const JOURNAL_LOCK_ATTEMPTS: u32 = 3000;
+/// About five seconds.
+const JOURNAL_LOCK_ATTEMPTS: u32 = 250;
 
 /// A locked directory in which the new member is built. If this is dropped, [`recover`] removes the
 /// directory.
@@ -121,7 +121,7 @@ impl Workspace {
     /// # Errors
     /// See [`SwapError`].
     pub fn prepare(place: &Place, ops: &mut dyn DirectoryOps) -> Result<Workspace, SwapError> {
-        let _journal = lock_journal(place)?;
+        let _journal = lock_journal(place);
         place.check_not_running()?;
         if exists(&place.build_dir) {
             lock_build_dir(place)?;
@@ -161,7 +161,7 @@ impl Workspace {
         now_ms: i64,
     ) -> Result<Option<PathBuf>, SwapError> {
         let place = &self.place;
-        let _journal = lock_journal(place)?;
+        let _journal = lock_journal(place);
         place.check_not_running()?;
         let log = self.move_log_out(ops, now_ms)?;
         self.set_owner(log.as_ref())?;
@@ -308,16 +308,17 @@ struct BuildLock {
 }
 
 /// Keeps other processes from the journal, by a lock on its folder. They hold it for a few steps.
-fn lock_journal(place: &Place) -> Result<Option<holdfast_bolt::LockedFile>, SwapError> {
+fn lock_journal(place: &Place) -> Option<holdfast_bolt::LockedFile> {
     let folder = place.journal_path().parent().map(Path::to_owned).unwrap_or_default();
     for _ in 0..JOURNAL_LOCK_ATTEMPTS {
         match File::open(&folder).and_then(holdfast_bolt::LockedFile::exclusive) {
             Ok(None) => std::thread::sleep(std::time::Duration::from_millis(20)),
             // The folder may not exist yet, and its file system may have no locks.
-            locked => return Ok(locked.ok().flatten()),
+            locked => return locked.ok().flatten(),
         }
     }
-    Err(SwapError::Busy(folder))
+    // Another program has locked the folder. The build directory's lock still keeps restores apart.
+    None
 }
 
 /// Locks the build directory, if it exists.

@@ -78,8 +78,7 @@ async fn defragmenting_the_cluster_is_refused_while_another_voter_is_down() {
     assert_eq!(holdfast::succeed(&command[..5]).matches("Finished defragmenting").count(), 3);
     cluster.members[2].kill().await;
     let refused = holdfast::refuse(&command);
-    assert_eq!(refused.matches("Failed to defragment").count(), 1, "{refused}");
-    assert!(refused.contains("no further member") && !refused.contains("db.tmp"), "{refused}");
+    assert!(refused.contains(" is down") && !refused.contains("db.tmp"), "{refused}");
     assert_eq!(cluster.members[0].log().matches("finished defragmenting").count(), 1);
     holdfast::succeed(&command[..4]);
     let single = Etcd::start_with(options()).await;
@@ -149,7 +148,7 @@ async fn defragmentation_notices_a_url_that_leads_to_another_member() {
     let is_published = || cluster.members[0].ctl(&["member", "list"]).matches(&first).count() == 2;
     holdfast_tests::workload::until("the new URL", is_published).await;
     let defrag = ["ctl", "--endpoints", &first, "defrag", "--cluster", "--min-free-percent=99"];
-    assert!(holdfast_tests::holdfast::refuse(&defrag).contains("but it leads to member"));
+    assert!(holdfast_tests::holdfast::refuse(&defrag).contains(" is not known"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

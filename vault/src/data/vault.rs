@@ -274,16 +274,18 @@ impl Vault {
         (snapshot, kind, reason): (u64, Kind, &str),
         change: impl Fn(&mut Draft, &Chain),
     ) -> Result<u64, SnapshotError> {
-        let outcome = self
-            .small_commit_in_round(round, |chain| {
-                if chain.catalogue().get(snapshot).is_none() {
-                    return Ok(None);
-                }
-                let mut draft = Draft::of(kind, snapshot, reason);
-                change(&mut draft, chain);
-                Ok(Some(draft))
-            })
-            .await?;
+        let commit = self.small_commit_in_round(round, |chain| {
+            if chain.catalogue().get(snapshot).is_none() {
+                return Ok(None);
+            }
+            let mut draft = Draft::of(kind, snapshot, reason);
+            change(&mut draft, chain);
+            Ok(Some(draft))
+        });
+        let outcome = match kind {
+            Kind::Pin => crate::store::with_reserve(commit).await?,
+            _ => commit.await?,
+        };
         outcome.ok_or(SnapshotError::NoSnapshot { number: snapshot, was_there: false })
     }
 

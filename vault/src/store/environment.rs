@@ -216,7 +216,10 @@ impl Environment {
         });
         let mut own = Environment::new(own, self.home.clone());
         // The default profile may name the vault's server, which must not get the replica's keys.
-        if own.get("AWS_ACCESS_KEY_ID").is_some() && own.get("AWS_PROFILE").is_none() {
+        let has = |names: &[&str]| names.iter().any(|name| own.get(name).is_some());
+        let chooses =
+            ["AWS_PROFILE", "AWS_DEFAULT_PROFILE", "AWS_CONFIG_FILE", s3::IGNORES_PROFILE_SERVER];
+        if (has(&["AWS_ACCESS_KEY_ID"]) || has(&s3::PROVIDERS.map(|it| it.0))) && !has(&chooses) {
             own.variables.insert(s3::IGNORES_PROFILE_SERVER.to_owned(), "true".to_owned());
         }
         let shared = self.get(CA_FILE).map(|file| (CA_FILE.to_owned(), file.to_owned()));

@@ -33,7 +33,8 @@ pub(super) fn connect(bucket: &str, environment: &Environment) -> Result<Connect
     for (key, value) in environment.settings("GOOGLE_") {
         builder = builder.with_config(key, value);
     }
-    let client = builder.with_http_connector(Impatient(LIMIT)).with_bucket_name(bucket).build().map_err(|cause| {
+    let builder = builder.with_http_connector(Impatient(LIMIT)).with_bucket_name(bucket);
+    let client = builder.build().map_err(|cause| {
         let detail = match unsupported_type(environment) {
             Some(kind) => format!(
                 "Google credentials of the type {kind:?} are not supported; use the key file of a \

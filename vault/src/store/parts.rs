@@ -123,7 +123,7 @@ impl Shared {
     }
 
     async fn send(&self, index: usize, bytes: &PutPayload) -> Result<()> {
-        let (Target { client, id, .. }, mut attempt) = (self.target(), 1);
+        let (Target { client, id, .. }, mut attempts) = (self.target(), self.retry_policy.begin());
         loop {
             let error = match client.put_part(&self.path, &id, index, bytes.clone()).await {
                 Ok(part) => {
@@ -132,13 +132,9 @@ impl Shared {
                 }
                 Err(error) => error,
             };
-            let ours = classify(self.path.as_ref(), &error);
-            if !self.retry_policy.should_retry(attempt, &ours) {
+            if !attempts.go_on(&classify(self.path.as_ref(), &error)).await {
                 return Err(error);
             }
-            tracing::debug!(attempt, error = %ours, "cannot upload a part, retrying");
-            self.retry_policy.pause(attempt).await;
-            attempt += 1;
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Keeps the last blocks of a vault's disk for the prune, which must write a commit before it may
-//! free anything.
+//! free anything, and for the pins that decide what it frees.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -7,6 +7,8 @@ use std::io::{self, ErrorKind};
 /// The reserve is a thousandth of the disk, within these limits.
 const LEAST_BYTES: u64 = 256 << 10;
 const MOST_BYTES: u64 = 64 << 20;
+/// This file system keeps blocks that only root may use.
+const EXT4: rustix::fs::FsWord = 0xef53;
 
 tokio::task_local! {
     static IS_ALLOWED: ();
@@ -28,7 +30,9 @@ pub(super) fn check(file: &File) -> io::Result<()> {
     let Some(disk) = rustix::fs::fstatvfs(file).ok().filter(|disk| disk.f_blocks > 0) else {
         return Ok(());
     };
-    let free = if rustix::process::geteuid().is_root() { disk.f_bfree } else { disk.f_bavail };
+    let is_privileged = rustix::process::geteuid().is_root()
+        && rustix::fs::fstatfs(file).is_ok_and(|system| system.f_type == EXT4);
+    let free = if is_privileged { disk.f_bfree } else { disk.f_bavail };
     let [all, free] = [disk.f_blocks, free].map(|blocks| blocks.saturating_mul(disk.f_frsize));
     if free >= (all / 1024).clamp(LEAST_BYTES, MOST_BYTES) || file.metadata()?.len() == 0 {
         return Ok(());

@@ -7,9 +7,12 @@
 use super::{StoreError, StoreOptions};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Additional attempts for a busy store: half a minute with the default pauses.
 const BUSY_ATTEMPTS: u32 = 5;
+/// A call is given up after so many attempts that have each taken long to fail.
+const SLOW_ATTEMPTS: u32 = 2;
 
 /// When to try again.
 #[derive(Debug)]
@@ -31,8 +34,13 @@ impl RetryPolicy {
         }
     }
 
+    /// The first attempt of a call begins now.
+    pub(super) fn begin(&self) -> Attempts<'_> {
+        Attempts { policy: self, number: 1, slow: 0, began: Instant::now() }
+    }
+
     /// Whether attempt `attempt`, which ended with `error`, is followed by another.
-    pub(super) fn should_retry(&self, attempt: u32, error: &StoreError) -> bool {
+    fn should_retry(&self, attempt: u32, error: &StoreError) -> bool {
         let tries = match error {
             StoreError::Busy { .. } => self.attempts.saturating_add(BUSY_ATTEMPTS),
             _ => self.attempts,
@@ -53,6 +61,28 @@ impl RetryPolicy {
             u32::try_from(*state % 1000).unwrap_or(0)
         };
         tokio::time::sleep(full / 2 + full / 2 * chance / 1000).await;
+    }
+}
+
+/// The attempts of one call.
+pub(super) struct Attempts<'a> {
+    policy: &'a RetryPolicy,
+    number: u32,
+    slow: u32,
+    began: Instant,
+}
+
+impl Attempts<'_> {
+    /// After a failure: whether another attempt follows. If so, it waits until that is due.
+    pub(super) async fn go_on(&mut self, error: &StoreError) -> bool {
+        self.slow += u32::from(self.began.elapsed() >= super::silence::LIMIT);
+        if self.slow >= SLOW_ATTEMPTS || !self.policy.should_retry(self.number, error) {
+            return false;
+        }
+        tracing::debug!(attempt = self.number, %error, "the call to the store failed, retrying");
+        self.policy.pause(self.number).await;
+        (self.number, self.began) = (self.number + 1, Instant::now());
+        true
     }
 }
 

@@ -35,7 +35,7 @@ const MAX_PAGE_BYTES: usize = 8 << 20;
 /// Variables with the server's URL; the first one that is set is used.
 pub(super) const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
 /// The ways to get credentials without a key, each with the variable that it needs besides.
-const PROVIDERS: [(&str, &str); 3] = [
+pub(super) const PROVIDERS: [(&str, &str); 3] = [
     ("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"),
     ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"),
     ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"),
@@ -378,6 +378,8 @@ mod tests {
         assert_eq!(server(keys, 0), Ok(true));
         assert_eq!(server(&format!("{keys} {IGNORES_PROFILE_SERVER}"), 0), Ok(false));
         assert_eq!(server(&keys.replace("AWS", "REPLICA1_AWS"), 1), Ok(false));
+        let with_login = "REPLICA1_AWS_WEB_IDENTITY_TOKEN_FILE REPLICA1_AWS_ROLE_ARN";
+        assert_eq!(server(with_login, 1), Ok(false));
         for (name, other) in [PROVIDERS[0], PROVIDERS[2]] {
             assert!(server(name, 0).unwrap_err().to_string().contains(other));
         }

@@ -20,7 +20,11 @@ pub(super) const AZURE_LIMIT: Duration = Duration::from_secs(35);
 /// For joining the parts of an upload, which S3 and Azure document as slow, and for a deletion of
 /// a thousand objects.
 const BATCH_LIMIT: Duration = Duration::from_secs(120);
-const SLOWEST_UPLOAD_BYTES_PER_SECOND: u64 = 32 << 10;
+
+/// A second for each 2 KiB, up to two minutes; but at least one for each 32 KiB.
+fn upload_time(bytes: u64) -> Duration {
+    Duration::from_secs((bytes >> 11).min(120).max(bytes >> 15))
+}
 
 /// Makes clients with this limit.
 #[derive(Debug, Clone, Copy)]
@@ -48,8 +52,7 @@ impl HttpService for Client {
             _ => ["comp=blocklist", "comp=batch"].contains(&pair),
         });
         let limit = if is_batch { BATCH_LIMIT } else { self.limit };
-        let upload = request.body().content_length() as u64 / SLOWEST_UPLOAD_BYTES_PER_SECOND;
-        let first = limit + Duration::from_secs(upload);
+        let first = limit + upload_time(request.body().content_length() as u64);
         let answer = tokio::time::timeout(first, self.inner.execute(request)).await;
         Ok(answer.map_err(|_| silent(first))??.map(|body| {
             let own = move |error: Box<dyn std::error::Error + Send + Sync>| {
@@ -96,6 +99,7 @@ mod tests {
             ("", 0, Server(14, vec![14; 100]), true),
             ("", 0, Server(16, vec![]), false),
             ("", 0, Server(0, vec![1, 16]), false),
+            ("", 500_000, Server(120, vec![]), true),
             ("", 8 << 20, Server(200, vec![]), true),
             ("?uploadId=1", 0, Server(100, vec![100]), true),
         ] {

@@ -128,7 +128,8 @@ impl Upload {
         while let Some(done) = self.uploading.join_next().await {
             self.part_result(done)?;
         }
-        let mut attempt = 1;
+        let policy = self.store.retry_policy.clone();
+        let mut attempts = policy.begin();
         loop {
             let Some(multipart) = self.multipart.as_mut() else {
                 return Err(self.upload_error("the upload was not started"));
@@ -142,11 +143,9 @@ impl Upload {
             };
             // If the store does not respond to this request either, more attempts are useless.
             let away = there.is_err_and(|error| error.is_temporary());
-            if away || !self.store.retry_policy.should_retry(attempt, &error) {
+            if away || !attempts.go_on(&error).await {
                 return Err(error);
             }
-            self.store.retry_policy.pause(attempt).await;
-            attempt += 1;
         }
     }
 
@@ -197,14 +196,11 @@ impl Drop for Upload {
 }
 
 async fn end_parts(store: &Store, name: &str, mut multipart: Box<dyn MultipartUpload>) {
-    let mut attempt = 1;
+    let mut attempts = store.retry_policy.begin();
     loop {
         match store.with_timeout(name, multipart.abort()).await {
             Ok(()) | Err(StoreError::NotFound { .. }) => return,
-            Err(error) if store.retry_policy.should_retry(attempt, &error) => {
-                store.retry_policy.pause(attempt).await;
-                attempt += 1;
-            }
+            Err(error) if attempts.go_on(&error).await => {}
             Err(error) => {
                 tracing::warn!(%error, "the next prune must remove the parts of a failed upload");
                 return;

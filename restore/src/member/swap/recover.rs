@@ -25,7 +25,7 @@ pub enum Recovered {
 /// # Errors
 /// See [`SwapError`]; nothing was changed, or the same call can be repeated.
 pub fn recover(place: &Place, ops: &mut dyn DirectoryOps) -> Result<Recovered, SwapError> {
-    let _journal = lock_journal(place)?;
+    let _journal = lock_journal(place);
     let mut journal = Journal::read(&place.journal_path())?;
     let lock = lock_build_dir(place)?;
     let Some(pending) = journal.pending.take() else {

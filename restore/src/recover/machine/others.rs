@@ -3,11 +3,13 @@
 //! Ids change when a cluster is restored, and a node's files have none. So a member is known by its
 //! peer URLs here, and an answer is its own if the answering id has those in the member list.
 
+use std::collections::BTreeSet;
+
 use futures::future::join_all;
-use holdfast_api::client::Roster;
+use holdfast_api::client::{Client, Roster};
 use holdfast_api::etcdserverpb::Member;
 
-use super::probe::{MOST_MEMBERS, Prober, connect};
+use super::probe::{MOST_MEMBERS, Prober, connect, connection};
 use crate::recover::decide::{Data, Other, Seen, shares_url};
 
 /// An entry of a member list, with the URLs at which to ask it.
@@ -16,6 +18,8 @@ struct Entry {
     urls: Vec<String>,
     /// Whether it advertises those. Otherwise it may well listen somewhere else.
     is_addressable: bool,
+    /// The URLs at which any member of its cluster may answer.
+    shared: Vec<String>,
 }
 
 fn entries(members: Vec<Member>) -> Vec<Entry> {
@@ -25,7 +29,9 @@ fn entries(members: Vec<Member>) -> Vec<Entry> {
     let entry = |member: Member| {
         let is_target = member.peer_urls.is_empty();
         let urls = if is_target { member.client_urls.clone() } else { roster.urls(&member) };
-        Entry { urls, is_addressable: !roster.advertised(&member).is_empty(), member }
+        let mut shared = roster.urls_of_cluster(&member);
+        shared.retain(|url| !is_target && !urls.contains(url));
+        Entry { urls, is_addressable: !roster.advertised(&member).is_empty(), shared, member }
     };
     members.into_iter().map(entry).collect()
 }
@@ -59,7 +65,10 @@ impl Prober<'_> {
     ) -> Vec<Other> {
         let mut next = entries([known, vec![own.clone()]].concat());
         let (mut others, mut asked) = (Vec::<Other>::new(), Vec::<(Vec<String>, String)>::new());
+        let (mut shared, mut behind) = (BTreeSet::new(), Vec::new());
         while !next.is_empty() {
+            let mut balancers = Vec::from_iter(next.iter().flat_map(|entry| entry.shared.clone()));
+            balancers.retain(|url| shared.len() < MOST_MEMBERS && shared.insert(url.clone()));
             next.retain_mut(|Entry { member, urls, .. }| {
                 let is_its = |peer_urls: &[String]| shares_url(peer_urls, &member.peer_urls);
                 urls.retain(|url| !asked.iter().any(|it| is_its(&it.0) && it.1 == *url));
@@ -73,18 +82,49 @@ impl Prober<'_> {
                 is_new
             });
             let answers = join_all(std::mem::take(&mut next).into_iter().map(|it| self.find(it)));
-            for (mut found, named) in answers.await {
-                found.is_wanted = join.contains(&found.name) || join.contains(&found.url);
+            let balanced = join_all(balancers.into_iter().map(|url| self.find_behind(url)));
+            let (answers, balanced) = futures::join!(answers, balanced);
+            for (found, named) in answers {
                 next.extend(entries(named));
-                add(&mut others, found);
+                add(&mut others, found, join);
+            }
+            for (found, named) in balanced {
+                next.extend(entries(named));
+                behind.extend(found.filter(|it| !shares_url(&it.peer_urls, &own.peer_urls)));
             }
         }
+        // They come last, since a member's own URL is better.
+        behind.into_iter().for_each(|found| add(&mut others, found, join));
         resolve_target(&mut others, own);
         others
     }
 
+    /// The member that answers at a shared URL, and those that it names. They may all be newer
+    /// than the backup.
+    async fn find_behind(&self, url: String) -> (Option<Other>, Vec<Member>) {
+        let seen = self.member(&url).await;
+        if let (Seen::Mute(_), Ok(client)) = (&seen, Client::lazy(connection(self.login, &url))) {
+            let listed = Roster::ask(client.any(), false).await;
+            return (None, listed.map(|roster| roster.members).unwrap_or_default());
+        }
+        let named = seen.related().map(|data| data.members.clone()).unwrap_or_default();
+        let found = seen.related().and_then(answering).cloned().map(
+            |Member { name, peer_urls, .. }| {
+                let seen = match seen {
+                    Seen::Holding(_) => Seen::Mute("it answers only at a shared URL".to_owned()),
+                    serving => serving,
+                };
+                Other { name, url, peer_urls, is_wanted: false, seen, agrees: None }
+            },
+        );
+        (found, named)
+    }
+
     /// What is at a member's URLs, and the members that were named there.
-    async fn find(&self, Entry { member, urls, is_addressable }: Entry) -> (Other, Vec<Member>) {
+    async fn find(
+        &self,
+        Entry { member, urls, is_addressable, .. }: Entry,
+    ) -> (Other, Vec<Member>) {
         let (mut named, mut is_hidden) = (Vec::new(), !is_addressable);
         let (mut peer_urls, mut found) = (member.peer_urls.clone(), Vec::new());
         for (url, mut seen) in
@@ -106,8 +146,10 @@ impl Prober<'_> {
         }
         let best = found.into_iter().min_by_key(|(_, seen)| std::cmp::Reverse(rank(seen)));
         let (url, mut seen) = best.unwrap_or_else(|| (String::new(), Seen::Absent(String::new())));
-        if is_hidden
-            && rank(&seen) == 0
+        // At a guessed URL, another cluster may run beside it.
+        let is_neighbour = !is_addressable
+            && seen.data().and_then(answering).is_some_and(|entry| !is_same(entry, &member));
+        if (is_neighbour || is_hidden && rank(&seen) == 0)
             && join_all(member.peer_urls.iter().map(|it| connect(it)))
                 .await
                 .iter()
@@ -121,7 +163,8 @@ impl Prober<'_> {
 }
 
 /// Keeps the best answer of each member.
-fn add(others: &mut Vec<Other>, found: Other) {
+fn add(others: &mut Vec<Other>, mut found: Other, join: &[String]) {
+    found.is_wanted |= join.contains(&found.name) || join.contains(&found.url);
     match others.iter_mut().find(|known| shares_url(&known.peer_urls, &found.peer_urls)) {
         Some(known) => {
             let is_wanted = known.is_wanted || found.is_wanted;
@@ -145,5 +188,5 @@ fn resolve_target(others: &mut Vec<Other>, own: &Member) {
     if let Some((name, peer_urls)) = entry.or(same).map(|it| (it.0.clone(), it.1.clone())) {
         (target.name, target.peer_urls) = (name, peer_urls);
     }
-    add(others, target);
+    add(others, target, &[]);
 }

@@ -100,14 +100,18 @@ impl Roster {
             return urls;
         };
         let given = Vec::from_iter(member.client_urls.iter().flat_map(|url| Url::parse(url)));
+        // A password must not go without the TLS that the member or its cluster has.
+        let is_secure =
+            |member: &proto::Member| member.client_urls.iter().any(|url| url.starts_with("https:"));
         let has_tls = match given.is_empty() {
-            true => peer.scheme() == "https",
-            false => given.iter().any(|url| url.scheme() == "https"),
+            true => peer.scheme() == "https" || self.members.iter().any(is_secure),
+            false => is_secure(member),
         };
-        // A password must not go without the TLS that the member has.
         let scheme = if has_tls { "https" } else { "http" };
         let ports = given.iter().filter(|url| url.scheme() == scheme);
-        for port in ports.filter_map(Url::port).take(MOST_URLS).chain([CLIENT_PORT]) {
+        let ports = ports.filter_map(Url::port_or_known_default).take(MOST_URLS);
+        // Another etcd may have the usual port.
+        for port in ports.chain(given.is_empty().then_some(CLIENT_PORT)) {
             let url = format!("{scheme}://{}:{port}", peer.host_str().unwrap_or_default());
             urls.extend((!urls.contains(&url)).then_some(url));
         }
@@ -151,6 +155,11 @@ impl Roster {
             (own.iter().any(|own| own == url), result)
         };
         let mut others = config::split(&settings.endpoints);
+        // Containers on this machine may each publish a port there.
+        if others.iter().any(|url| is_loopback(url) || is_loopback(&format!("http://{url}"))) {
+            let local = member.client_urls.iter().filter(|url| is_loopback(url)).take(MOST_URLS);
+            others.extend(Vec::from_iter(local.filter(|url| !others.contains(url)).cloned()));
+        }
         others.retain(|url| own.iter().all(|own| own != url));
         let mut attempts =
             FuturesUnordered::from_iter(own.iter().map(|url| attempt(url, !advertised.is_empty())));
@@ -169,7 +178,10 @@ impl Roster {
                 }
             }
         }
-        let is_silent = !advertised.is_empty() && !errors.iter().any(ClientError::is_other_member);
+        let is_of_url = |error: &ClientError| {
+            error.is_other_member() || matches!(error, ClientError::BadEndpoint { .. })
+        };
+        let is_silent = !advertised.is_empty() && !errors.iter().any(is_of_url);
         Err(Unreached { errors, is_silent })
     }
 
@@ -241,12 +253,20 @@ mod tests {
             ("http://etcd:1 http://mN:1", "http://m1:1"),
             ("http://localhost:N http://mN:1", "http://m1:1"),
             ("http://etcd:2379", "http://10.0.0.1:2379"),
-            ("http://0.0.0.0:7N", "http://10.0.0.1:71 http://10.0.0.1:2379"),
+            ("http://0.0.0.0:7N", "http://10.0.0.1:71"),
             ("http://[::]:2379", "http://10.0.0.1:2379"),
-            ("http://127.0.0.1:7 https://etcd:8", "https://10.0.0.1:8 https://10.0.0.1:2379"),
+            ("http://127.0.0.1:7 https://etcd:8", "https://10.0.0.1:8"),
             ("", "https://10.0.0.1:2379"),
         ] {
             assert_eq!(urls(advertised), asked, "{advertised}");
         }
+    }
+
+    #[test]
+    fn a_member_without_client_urls_has_the_tls_of_the_others() {
+        let (peer_urls, client_urls) = (vec!["http://new:1".into()], vec!["https://old:2".into()]);
+        let new = proto::Member { id: 1, peer_urls, ..proto::Member::default() };
+        let old = proto::Member { id: 2, client_urls, ..proto::Member::default() };
+        assert_eq!(Roster::new(1, vec![new.clone(), old]).urls(&new), ["https://new:2379"]);
     }
 }

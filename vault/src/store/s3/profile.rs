@@ -28,6 +28,9 @@ pub(super) struct Profile {
     known: BTreeSet<String>,
 }
 
+/// The setting for an `endpoint_url` that is indented below `s3 =`.
+const NESTED: &str = "s3.endpoint_url";
+
 impl Profile {
     /// Reads the profile `wanted`, or `default`, from the files `credentials` and `config`.
     pub(super) fn read(files: &[Option<PathBuf>; 2], wanted: Option<&str>) -> Profile {
@@ -45,11 +48,12 @@ impl Profile {
     /// # Errors
     /// It names a section that is missing.
     pub(super) fn server(&self) -> Result<Option<&str>, String> {
-        let Some(section) = self.get("services") else { return Ok(self.get("endpoint_url")) };
+        let own = self.get(NESTED).or(self.get("endpoint_url"));
+        let Some(section) = self.get("services") else { return Ok(own) };
         let found = self.services.get(section).ok_or_else(|| {
             format!("profile {:?} names [services {section}], which ~/.aws/config lacks", self.name)
         })?;
-        Ok(found.as_deref().or(self.get("endpoint_url")))
+        Ok(found.as_deref().or(own))
     }
 
     /// Whether it has keys.
@@ -131,12 +135,18 @@ fn find(credentials: &str, config: &str, wanted: &str) -> Profile {
             {
                 let (name, value) = (name.trim(), value.trim());
                 outer = outer.filter(|_| parent.is_some()).or(Some((indent, name)));
+                let is_of_s3 = parent.is_some_and(|parent| parent.eq_ignore_ascii_case("s3"))
+                    && name.eq_ignore_ascii_case("endpoint_url");
                 match (section, parent) {
                     (("profile", own), None) if own == wanted => {
                         settings
                             .insert(name.to_ascii_lowercase(), Zeroizing::new(value.to_owned()));
                     }
-                    (("services", own), Some("s3")) if name == "endpoint_url" => {
+                    _ if !is_of_s3 => {}
+                    (("profile", own), _) if own == wanted => {
+                        settings.insert(NESTED.to_owned(), Zeroizing::new(value.to_owned()));
+                    }
+                    (("services", own), _) => {
                         services.insert(own.to_owned(), Some(value.to_owned()));
                     }
                     _ => {}
@@ -159,6 +169,14 @@ mod tests {
 
     fn keys(profile: &Profile) -> (&str, &str) {
         (profile.get("aws_access_key_id").unwrap(), profile.get("aws_secret_access_key").unwrap())
+    }
+
+    #[test]
+    fn the_server_for_s3_comes_before_the_general_one() {
+        for rest in ["s3 =", "services = a\n[services a]\nS3 ="] {
+            let config = format!("[default]\nendpoint_url = all\n{rest}\n  endpoint_url = own\n");
+            assert_eq!(find("", &config, "default").server(), Ok(Some("own")), "{rest}");
+        }
     }
 
     #[test]
