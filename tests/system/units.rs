@@ -134,8 +134,9 @@ fn services_are_sandboxed_and_write_no_core_dumps() {
         let modes = vec!["0700"; unit.values("StateDirectory").len()];
         assert_eq!(unit.values("StateDirectoryMode"), modes, "{}", unit.name);
         if unit.name != SERVER {
-            let is_agent = unit.name == "holdfast-agent.service";
-            let allowed = if is_agent { "CAP_DAC_READ_SEARCH" } else { "" };
+            let reads_keys =
+                ["holdfast-agent.service", "holdfast-defrag.service"].contains(&&*unit.name);
+            let allowed = if reads_keys { "CAP_DAC_READ_SEARCH" } else { "" };
             assert_eq!(unit.values("CapabilityBoundingSet"), [allowed], "{}", unit.name);
         }
     }

@@ -158,7 +158,8 @@ impl Roster {
         // Containers on this machine may each publish a port there.
         if others.iter().any(|url| is_loopback(url) || is_loopback(&format!("http://{url}"))) {
             let local = member.client_urls.iter().filter(|url| is_loopback(url)).take(MOST_URLS);
-            others.extend(Vec::from_iter(local.filter(|url| !others.contains(url)).cloned()));
+            let local = local.map(String::as_str).filter(|url| !others.contains(url));
+            others.extend(Vec::from_iter(local));
         }
         others.retain(|url| own.iter().all(|own| own != url));
         let mut attempts =
