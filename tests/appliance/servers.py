@@ -65,7 +65,7 @@ def proxy_that_forbids() -> None:
     cluster = Cluster(3)
     first, second, third = cluster.begin()
     before = cluster.id()
-    stop(second, third)
+    stop(second, third, how=signal.SIGTERM)
     proxy = http.server.ThreadingHTTPServer((third.host, 2380), Forbidding)
     threading.Thread(target=proxy.serve_forever, daemon=True).start()
     wait_for("the end of etcd", lambda: "as if it had been removed" in first.log.read_text())
