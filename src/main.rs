@@ -11,7 +11,6 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 use holdfast_policies::outcome::Outcome;
 
-#[expect(clippy::disallowed_types, reason = "it hands the exit code to the system")]
 fn main() -> std::process::ExitCode {
     // Must run before a secret is read. A container may refuse it; a restore still has to work
     // there.

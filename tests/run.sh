@@ -39,8 +39,8 @@ all_but() { # program arguments_of_cargo...
   local host script
   host=$("${CARGO:-cargo}" -vV | sed -n 's/^host: //p')
   # shellcheck disable=SC2016  # the runner's shell expands them
-  printf -v script '%s ;; ' "*/deps/$1-*)" \
-    '*/deps/*) export RUSTC_BOOTSTRAP=1; exec "$0" -Zunstable-options --report-time "$@"' '*) exec "$0" "$@"'
+  printf -v script '%s ;; ' "*/out/$1-*)" \
+    '*/out/*) export RUSTC_BOOTSTRAP=1; exec "$0" -Zunstable-options --report-time "$@"' '*) exec "$0" "$@"'
   # Rustdoc warns about the runner. A separate run with --doc would avoid that, but compiles most of our crates again.
   cargo_test --config "target.$host.runner = ['sh', '-c', 'case \$0 in $script esac']" "${@:2}"
 }

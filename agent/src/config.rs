@@ -7,7 +7,6 @@
 //! - The file holds no secrets: passwords and keys are read from files of their own.
 //! - `fields.rs` lists every field, for the messages and for the manual.
 
-mod added;
 mod care;
 mod check;
 mod control_plane;
@@ -31,8 +30,6 @@ mod timings;
 mod units;
 mod values;
 
-use added::Added;
-#[doc(hidden)]
 pub use care::{CareConfig, RUN_DATA_DIR};
 pub use control_plane::ControlPlaneConfig;
 pub use hooks::{Command, Format, HooksConfig, Receiver};
@@ -157,6 +154,9 @@ pub struct Config {
     /// Notifications of failures and recoveries; left out: none.
     #[serde(default)]
     pub hooks: Option<HooksConfig>,
+    /// When the agent reclaims space in etcd.
+    #[serde(default, deserialize_with = "values::or_default")]
+    pub care: CareConfig,
     /// How `holdfast run` begins and recovers the cluster.
     #[serde(default, deserialize_with = "values::or_default")]
     pub run: RunConfig,
@@ -205,40 +205,19 @@ impl Config {
     /// # Errors
     /// See [`ConfigError`].
     pub fn load(path: &Path) -> Result<Config, ConfigError> {
-        let mut config = Config::load_with_added(path)?.0;
-        if let Ok(url) = std::env::var(RUN_ENDPOINT) {
-            config.etcd.endpoints = vec![url];
-        }
-        Ok(config)
-    }
-
-    fn load_with_added(path: &Path) -> Result<(Config, Added), ConfigError> {
         let read = |error| ConfigError::Read { path: path.to_owned(), error };
         let mut bytes = Vec::new();
         let file = File::open(path).map_err(read)?;
         file.take(LONGEST_BYTES + 1).read_to_end(&mut bytes).map_err(read)?;
-        let (config, added) = Config::parse_with_added(&bytes, path)?;
-        if let Some(field) = added.any().filter(|_| !path.is_file()) {
-            let reason = "this needs a regular file, not a pipe".to_owned();
-            return Err(ConfigError::Contradiction { path: path.to_owned(), field, reason });
+        let mut config = Config::parse(&bytes, path)?;
+        if let Ok(url) = std::env::var(RUN_ENDPOINT) {
+            config.etcd.endpoints = vec![url];
         }
-        Ok((config, added))
-    }
-
-    /// Reads the file again for the fields that this type lacks.
-    fn added(&self) -> Result<Added, ConfigError> {
-        let path = &self.path;
-        Ok(if path.is_file() { Config::load_with_added(path)?.1 } else { Added::default() })
-    }
-
-    /// `run.serverBinary`.
-    ///
-    /// # Errors
-    /// The file has changed since it was loaded, and is wrong.
-    #[doc(hidden)]
-    pub fn server_binary(&self) -> Result<Option<PathBuf>, ConfigError> {
-        let folder = self.path.parent().unwrap_or(Path::new(""));
-        Ok(self.added()?.server_binary.map(|path| folder.join(path)))
+        if let Some(data_dir) = std::env::var_os(RUN_DATA_DIR) {
+            config.care.data_dir.get_or_insert(data_dir.into());
+            config.care.on_no_space.get_or_insert(true);
+        }
+        Ok(config)
     }
 
     /// Reads the content of the file `path`.
@@ -246,18 +225,14 @@ impl Config {
     /// # Errors
     /// See [`ConfigError`].
     pub fn parse(content: impl AsRef<[u8]>, path: &Path) -> Result<Config, ConfigError> {
-        Ok(Config::parse_with_added(content.as_ref(), path)?.0)
-    }
-
-    fn parse_with_added(content: &[u8], path: &Path) -> Result<(Config, Added), ConfigError> {
-        let document = read_document(content).and_then(Document::alone);
+        let document = read_document(content.as_ref()).and_then(Document::alone);
         let document = document.map_err(|error| ConfigError::Syntax {
             path: path.to_owned(),
             line: error.line().unwrap_or_default(),
             column: error.column().unwrap_or_default(),
             reason: error.to_string(),
         })?;
-        let (mut config, added) = Added::read(document.deserializer())
+        let mut config = Config::deserialize(document.deserializer())
             .map_err(|error| wrong_field(&document, path, &error))?;
         let lacks = |section, name| document.root.field(section).field(name).scalar().is_none();
         config.inherits_window = lacks("revisionLog", "window");
@@ -277,7 +252,7 @@ impl Config {
         }
         path.clone_into(&mut config.path);
         config.resolve(path.parent().unwrap_or_else(|| Path::new("")));
-        Ok((config, added))
+        Ok(config)
     }
 
     /// Whether it comes from a file. One that is made of flags is for a single backup, and leaves
@@ -292,7 +267,7 @@ impl Config {
     }
 
     /// Says so if `vault` cannot keep the configured window.
-    pub fn window_problem(&self, vault: &Vault) -> Option<&'static str> {
+    pub(crate) fn window_problem(&self, vault: &Vault) -> Option<&'static str> {
         (!vault.head().packs_log && self.revision_log?.window > LONGEST_UNPACKED_WINDOW).then_some(
             "revisionLog.window is above 35d, but the vault does not pack its log and keeps only \
              35 days; run `holdfast vault pack`, or shorten the window",

@@ -144,7 +144,7 @@ impl Context {
     ///
     /// # Errors
     /// [`StateError::Io`].
-    pub fn save_state(&self, history: &RunHistory) -> Result<(), StateError> {
+    pub(crate) fn save_state(&self, history: &RunHistory) -> Result<(), StateError> {
         let (mut current, now) = (self.shared.lock(), Timestamp::now());
         current.state.set_run_history(history);
         current.state.metrics = self.metrics.written();
@@ -154,7 +154,7 @@ impl Context {
     }
 
     /// The agent's status as hooks report it.
-    pub fn hook_status(&self, now: Timestamp) -> HookStatus {
+    pub(crate) fn hook_status(&self, now: Timestamp) -> HookStatus {
         let current = self.shared.lock();
         let health = current.health();
         let report = health.evaluate(&self.rounds(), now);

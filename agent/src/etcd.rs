@@ -7,7 +7,6 @@ pub mod failures;
 pub mod hash;
 pub(crate) mod leases;
 pub mod member;
-#[doc(hidden)]
 pub mod member_data;
 pub mod progress;
 pub(crate) mod scrape;

@@ -8,7 +8,6 @@ use crate::config::credentials::CredentialsError;
 use crate::etcd::stream::SourceError;
 use crate::etcd::survey::ConnectError;
 use crate::snapshot::RoundError;
-use crate::snapshot::changes::ChangesError;
 use crate::snapshot::import::{ImportError, Problem};
 use crate::vaults::OpenError;
 use holdfast_api::client::ClientError;
@@ -212,13 +211,12 @@ pub(crate) fn of_round(error: &RoundError) -> Option<Failure> {
     match error {
         E::Open(error) => of_open(error),
         E::Chain(error) => of_chain(error),
-        E::Snapshot(error) | E::Changes(ChangesError::Naming(error)) => of_snapshot(error),
+        E::Snapshot(error) => of_snapshot(error),
         E::Connect(error) => Some(of_connect(error)),
         E::Etcd(error) => Some(of_client(error)),
-        E::Stream(SourceError::Spool(_) | SourceError::Thread(_))
-        | E::Changes(ChangesError::Spool(_) | ChangesError::Thread(_)) => None,
+        E::Stream(SourceError::Spool(_) | SourceError::Thread(_)) => None,
         E::Member(_) if error.is_alarm() => Some(Failure::Refused),
-        E::Member(_) | E::Stream(_) | E::Changes(_) => Some(Failure::EtcdUnreachable),
+        E::Member(_) | E::Stream(_) => Some(Failure::EtcdUnreachable),
         E::Verify(_) if error.is_store() => Some(Failure::StoreUnreachable),
         E::Verify(_) | E::Database(_) | E::Outvoted { .. } => Some(Failure::Damaged),
         E::Unrelated { .. } | E::Empty { .. } | E::StillWritten { .. } | E::Claimed(_) => {

@@ -22,7 +22,6 @@
 //! takes none while the store cannot be reached. It compacts and defragments only if `care:` says
 //! so.
 
-#[doc(hidden)]
 pub mod care;
 pub mod config;
 pub mod context;

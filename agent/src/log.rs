@@ -143,7 +143,6 @@ pub fn spooled(state_directory: &Path, cluster: ClusterId) -> Vec<Place> {
 }
 
 /// The last revision that the spool of a state directory has in the vault's present timeline.
-#[doc(hidden)]
 pub async fn last_spooled_revision(state_directory: &Path, vault: &Vault) -> Option<i64> {
     let (access, head) = (vault.access(), vault.head());
     let (folder, lineage) =

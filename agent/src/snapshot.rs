@@ -16,12 +16,10 @@
 mod admission;
 mod appliance;
 pub(crate) mod audit;
-pub(crate) mod changes;
 mod error;
 mod facts;
 mod findings;
 mod from_log;
-mod from_server;
 pub mod import;
 mod majority;
 mod old_keys;
@@ -33,7 +31,8 @@ mod store;
 mod take;
 mod whole;
 
-pub use error::{RoundError, chain_kind};
+pub use error::RoundError;
+pub(crate) use error::chain_kind;
 pub use shortfall::{Cause, Shortfall};
 pub use take::MemberSnapshot;
 
@@ -235,19 +234,16 @@ impl<'a> Round<'a> {
         let plan = self.plan(left_log.is_some(), incident.is_some());
         let audit = if plan.audits_log { self.audit(vault).await? } else { Audit::NoSnapshot };
         let (mut taken, audit) = match (plan.reading, audit) {
-            (Reading::Changes, Audit::Passed(taken)) => {
+            (Reading::Log, Audit::Passed(taken)) => {
                 self.confirm(&taken.choice, taken.content.asked_hash()).await?;
                 (*taken, Audit::NoSnapshot)
-            }
-            (Reading::Changes, Audit::NoSnapshot) => {
-                (self.take_since(vault).await?, Audit::NoSnapshot)
             }
             (Reading::Whole, Audit::Passed(_)) => (self.take().await?, Audit::NoSnapshot),
             (_, audit) => (self.take().await?, audit),
         };
         let options = |known| SnapshotOptions { left_log: left_log.clone(), ..self.options(known) };
         let stored = match self.store(vault, &taken, options(known)).await {
-            // Another writer was faster, or an object is missing by now, so the received changes no
+            // Another writer was faster, or an object is missing by now, so the logged changes no
             // longer fit.
             Err(RoundError::Snapshot(error @ SnapshotError::Unfit { .. })) => {
                 tracing::info!(

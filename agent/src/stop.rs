@@ -9,7 +9,7 @@ pub struct Stop(Arc<AtomicBool>);
 
 /// Sets the flag when it is dropped, so that the threads of a dropped future end, too.
 #[derive(Debug)]
-pub struct StopOnDrop(pub Stop);
+pub(crate) struct StopOnDrop(pub Stop);
 
 impl Stop {
     /// Asks the work to end.

@@ -4,7 +4,6 @@
 //! error contains a secret. The agent opens its vault only together with the witness in its state
 //! file, so it never writes to a store that is behind it.
 
-#[doc(hidden)]
 pub mod candidates;
 pub mod damage;
 pub mod findings;
@@ -12,13 +11,10 @@ pub mod keys;
 pub mod manual_prune;
 pub mod packing;
 mod repair;
-#[doc(hidden)]
 pub mod sheet;
 pub mod verify;
 
-pub use findings as drills;
 pub(crate) use repair::REPLICA_TIMEOUT;
-#[doc(hidden)]
 pub use repair::open_or_repair;
 
 use crate::config::credentials::Credentials;
@@ -105,7 +101,7 @@ pub enum OpenError {
 
 impl OpenError {
     /// The error of the key service, if that is the cause.
-    pub fn key_service(&self) -> Option<&AccessError> {
+    pub(crate) fn key_service(&self) -> Option<&AccessError> {
         match self {
             OpenError::Vault(error) => key_service_away(error),
             _ => None,
@@ -211,7 +207,6 @@ fn read_recovery_key(path: &Path) -> Result<RecoveryKey, OpenError> {
     let bytes = read(path)?;
     let text = document::read_text(&bytes)
         .map_err(|error| OpenError::Keys { path: path.to_owned(), reason: error.to_string() })?;
-    let text = Zeroizing::new(text.into_owned());
     RecoveryKey::parse(&text)
         .map_err(|source| OpenError::RecoveryKey { path: path.to_owned(), source })
 }
@@ -408,7 +403,7 @@ pub async fn begin_relief(
 ///
 /// # Errors
 /// See [`OpenError`].
-pub async fn reliefs_since(
+pub(crate) async fn reliefs_since(
     config: &Config,
     connect: &ConnectKms,
     witness: Option<&Witness>,
@@ -424,7 +419,7 @@ pub async fn reliefs_since(
 ///
 /// # Errors
 /// See [`OpenError`].
-pub async fn open_cluster(
+pub(crate) async fn open_cluster(
     config: &Config,
     connect: &ConnectKms,
     which: (usize, ClusterId),

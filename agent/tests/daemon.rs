@@ -6,7 +6,7 @@ use holdfast_agent::context::Context;
 use holdfast_agent::daemon::cycle::Job;
 use holdfast_agent::daemon::jobs::Worker;
 use holdfast_agent::daemon::run::{AgentError, RunEnd, daemon, once};
-use holdfast_agent::report::metrics::{JobLabel, Metrics};
+use holdfast_agent::report::metrics::Metrics;
 use holdfast_agent::report::shared::Shared;
 use holdfast_agent::report::state::{AgentState, Lock, StateError};
 use jiff::Timestamp;
@@ -240,13 +240,13 @@ async fn a_round_is_counted_after_its_results_are_published() {
         config: Arc::new(site.config(&url, "")),
         machine: "cp-1".into(),
         connect: parts().connect_kms,
-        metrics: Metrics::new().0,
+        metrics: Metrics::new(),
         shared: Arc::new(Shared::new(AgentState::default(), Timestamp::now())),
     };
     let (metrics, shared) = (context.metrics.clone(), context.shared.clone());
     let watching = std::thread::spawn(move || {
         let end = Instant::now() + Duration::from_secs(90);
-        while metrics.completed.get_or_create(&JobLabel { job: "round" }).get() == 0 {
+        while metrics.completed.with_label_values(&["round"]).get() == 0 {
             assert!(Instant::now() < end, "it is never counted");
             std::hint::spin_loop();
         }

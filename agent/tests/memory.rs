@@ -108,7 +108,7 @@ fn worker(site: &Site, url: &str, drill: Arc<FakeDrill>) -> (Worker, Arc<Shared>
         config,
         machine: "cp-1".into(),
         connect: parts().connect_kms,
-        metrics: Metrics::new().0,
+        metrics: Metrics::new(),
         shared: shared.clone(),
     };
     (Worker::new(context, drill, Arc::default()), shared)

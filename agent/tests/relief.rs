@@ -137,7 +137,7 @@ impl Place {
             config: Arc::new(self.config()),
             machine: "cp-1".into(),
             connect: self.parts().connect_kms,
-            metrics: Metrics::new().0,
+            metrics: Metrics::new(),
             shared: Arc::new(Shared::new(state, Timestamp::now())),
         };
         (Worker::new(context.clone(), self.parts().drill, Arc::default()), context)

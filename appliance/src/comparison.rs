@@ -24,7 +24,7 @@ pub(crate) async fn is_equal(
     let before = serving(context.status.state().await)?;
     let answer = survey::answer_of(context, &other.name, url.to_owned()).await;
     let answer = answer.map_err(|silence| anyhow!(silence.reason))?;
-    ensure!(answer.process() == other.process(), "it has restarted");
+    ensure!(answer.process_id == other.process_id, "it has restarted");
     let theirs = serving(answer)?;
     let after = serving(context.status.state().await)?;
     ensure!(members(&before) == members(&after), "the members have just changed");

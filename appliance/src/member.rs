@@ -75,7 +75,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         installation: settings.installation.clone(),
         configured: settings.configured.clone(),
         client_urls: settings.member().client_urls,
-        process_id: getrandom::u64()?.max(1),
+        process_id: getrandom::u64()?,
         ..MemberState::default()
     };
     state.record = state.entered(0, &[]);
@@ -418,9 +418,9 @@ impl Member {
         status.update(|current| {
             let compared = &mut current.state.compared;
             if compared.len() >= MAX_COMPARED {
-                compared.retain(|id, _| view.members().any(|member| member.process() == *id));
+                compared.retain(|id, _| view.members().any(|member| member.process_id == *id));
             }
-            compared.insert(other.process(), result);
+            compared.insert(other.process_id, result);
         });
         wake.notify_one();
     }

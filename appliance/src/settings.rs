@@ -54,7 +54,7 @@ impl Settings {
         let agent_has_tls = !agent.etcd.endpoints.iter().any(|url| url.starts_with("http://"))
             && (agent.etcd.ca_file.is_some() || agent.etcd.insecure_skip_tls_verify);
         let (flags, configured) = complete(flags, &machine::host(), agent_has_tls)?;
-        let program = agent.server_binary()?.map(|path| Program::new(&path));
+        let program = agent.run.server_binary.as_deref().map(Program::new);
         let program = program.transpose().context("run.serverBinary")?;
         let server = if program.is_some() {
             let shared = as_variables(&flags).0.into_iter().filter(|(name, _)| is_shared(name));

@@ -150,8 +150,7 @@ pub(crate) struct MemberState {
     /// it has given.
     #[serde(default)]
     pub(crate) was_checked: bool,
-    /// Random for each process. 0: the member is of an earlier release.
-    #[serde(default)]
+    /// Random for each process.
     pub(crate) process_id: u64,
     /// Its comparisons with other members, by their [`MemberState::process`].
     #[serde(default)]
@@ -375,14 +374,6 @@ impl MemberState {
     /// Its data, if a server may run on it.
     pub(crate) fn usable(&self) -> Option<&Data> {
         self.data().filter(|data| data.damage.is_none() && !self.record.is_retired)
-    }
-
-    /// What tells its process from all others.
-    pub(crate) fn process(&self) -> u64 {
-        match self.process_id {
-            0 => self.data().map_or(0, |data| data.member_id),
-            id => id,
-        }
     }
 
     /// Whether that entry has this member's peer URL.

@@ -4,6 +4,8 @@ use crate::server::Running;
 use crate::state::{Disk, MemberState, Server};
 use holdfast_server::member::Member;
 use holdfast_server::run::supervised::{Port, Supervisor};
+use prometheus::core::Collector as _;
+use prometheus::{IntGauge, Opts, TextEncoder};
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -89,18 +91,16 @@ impl Status {
         state
     }
 
-    fn metrics(&self) -> String {
+    fn metrics(&self) -> prometheus::Result<String> {
         let Current { state, phase, .. } = self.get();
-        format!(
-            "# HELP holdfast_member_phase What the member is busy with.\n\
-             # TYPE holdfast_member_phase gauge\n\
-             holdfast_member_phase{{phase=\"{}\"}} 1\n\
-             # HELP holdfast_member_recovery_timestamp_seconds When the cluster was replaced.\n\
-             # TYPE holdfast_member_recovery_timestamp_seconds gauge\n\
-             holdfast_member_recovery_timestamp_seconds {}",
-            phase.name(),
-            state.record.last_recovery.map_or(0, |recovery| recovery.time_ms / 1000)
-        )
+        let options = Opts::new("holdfast_member_phase", "What the member is busy with.");
+        let busy = IntGauge::with_opts(options.const_label("phase", phase.name()))?;
+        busy.set(1);
+        let name = "holdfast_member_recovery_timestamp_seconds";
+        let replaced = IntGauge::new(name, "When the cluster was replaced.")?;
+        replaced.set(state.record.last_recovery.map_or(0, |recovery| recovery.time_ms / 1000));
+        let text = TextEncoder.encode_to_string(&[busy.collect(), replaced.collect()].concat())?;
+        Ok(text.trim_end().to_owned())
     }
 }
 
@@ -111,7 +111,9 @@ impl Supervisor for Status {
             (Port::Peer, STATE_PATH) => {
                 Some(serde_json::to_string(&self.state().await).map_err(|error| error.to_string()))
             }
-            (Port::Metrics, "/holdfast/metrics") => Some(Ok(self.metrics())),
+            (Port::Metrics, "/holdfast/metrics") => {
+                Some(self.metrics().map_err(|error| error.to_string()))
+            }
             (Port::Metrics, "/livez") if self.get().server.is_none() => Some(Ok("ok".to_owned())),
             // This port has no authentication, so it does not tell the details.
             (Port::Metrics, "/readyz") => match self.get().phase {

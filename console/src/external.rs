@@ -12,9 +12,7 @@ const OWN_PATHS: [&str; 7] =
     ["clusters", "login", "livez", "metrics", "console.css", "console.js", "icon.svg"];
 
 /// Such as `https://ops.example/holdfast/`.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct ExternalUrl {
     /// As a browser sends it: in lower case, and without the scheme's own port.
     pub(crate) origin: String,

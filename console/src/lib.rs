@@ -28,7 +28,6 @@ mod server;
 mod tls;
 mod views;
 
-#[doc(hidden)]
 pub use external::ExternalUrl;
 pub use login::{Login, Token};
 pub use server::{Listen, Server};

@@ -45,7 +45,7 @@ pub(crate) fn read_secret(path: &Path) -> anyhow::Result<Zeroizing<String>> {
         let mut bytes = Zeroizing::new(Vec::with_capacity(MAX_FILE_BYTES + 2));
         std::fs::File::open(path)?.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes)?;
         ensure!(bytes.len() <= MAX_FILE_BYTES, "it is larger than 64 KiB");
-        Ok(Zeroizing::new(read_text(&bytes)?.into_owned()))
+        Ok(read_text(&bytes)?)
     };
     read().with_context(|| format!("cannot read {}", path.display()))
 }

@@ -1,18 +1,13 @@
 //! The lines of a fleet for Prometheus. A figure that is not known is left out.
 
-use std::fmt;
-
 use holdfast_fleet::{Line, State};
 use holdfast_policies::health::Outcome;
 use holdfast_restore::readiness::verdict_name;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
+use prometheus::{IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
 
 pub(crate) const PATH: &str = "/metrics";
-pub(crate) const MEDIA_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+pub(crate) const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-type Labels = Vec<(&'static str, String)>;
 type Figure = fn(&Line) -> Option<i64>;
 
 /// The name, the help and the value of each gauge of a cluster.
@@ -44,38 +39,39 @@ const GAUGES: [(&str, &str, Figure); 9] = [
     }),
 ];
 
-pub(crate) fn encode(lines: &[Line]) -> Result<String, fmt::Error> {
-    let mut registry = Registry::with_prefix("holdfast_fleet");
-    let mut family = |name: &str, help: &str| {
-        let family = Family::<Labels, Gauge>::default();
-        registry.register(name, help, family.clone());
-        family
+pub(crate) fn encode(lines: &[Line]) -> prometheus::Result<String> {
+    let registry = Registry::new_custom(Some("holdfast_fleet".to_owned()), None)?;
+    let family = |name: &str, help: &str, labels: &[&str]| {
+        let family = IntGaugeVec::new(Opts::new(name, help), labels)?;
+        registry.register(Box::new(family.clone())).map(|()| family)
     };
-    let gauges = GAUGES.map(|(name, help, figure)| (family(name, help), figure));
-    let verdicts = family("verdict", "1 for the verdict of `holdfast status`");
-    let places = family("address_failed", "1 for an address at which clusters may be missed");
-    let clusters = Gauge::<i64>::default();
-    registry.register("clusters", "The clusters that were found", clusters.clone());
+    let gauges =
+        GAUGES.map(|(name, help, figure)| Ok((family(name, help, &["id", "name"])?, figure)));
+    let gauges = gauges.into_iter().collect::<prometheus::Result<Vec<_>>>()?;
+    let help = "1 for the verdict of `holdfast status`";
+    let verdicts = family("verdict", help, &["id", "name", "verdict"])?;
+    let help = "1 for an address at which clusters may be missed";
+    let places = family("address_failed", help, &["address"])?;
+    let clusters = IntGauge::new("clusters", "The clusters that were found")?;
+    registry.register(Box::new(clusters.clone()))?;
     for line in lines {
-        let Some(cluster) = line.cluster else {
+        let Some(id) = line.cluster.map(|cluster| cluster.to_string()) else {
             let has_failed = line.state == State::Unreadable;
-            places.get_or_create(&vec![("address", line.address.clone())]).set(has_failed.into());
+            places.with_label_values(&[&line.address]).set(has_failed.into());
             continue;
         };
         clusters.inc();
-        let labels = vec![("id", cluster.to_string()), ("name", line.name.clone())];
         for (gauge, value) in
             gauges.iter().filter_map(|(gauge, figure)| Some((gauge, figure(line)?)))
         {
-            gauge.get_or_create(&labels).set(value);
+            gauge.with_label_values(&[&id, &line.name]).set(value);
         }
         for outcome in [Outcome::Passed, Outcome::Failed, Outcome::Unknown] {
-            let labels = [&labels[..], &[("verdict", verdict_name(outcome).into())]].concat();
-            verdicts.get_or_create(&labels).set((line.verdict.outcome() == outcome).into());
+            let labels = [&id, &line.name, verdict_name(outcome)];
+            verdicts.with_label_values(&labels).set((line.verdict.outcome() == outcome).into());
         }
     }
-    let mut text = String::new();
-    prometheus_client::encoding::text::encode(&mut text, &registry).map(|()| text)
+    TextEncoder.encode_to_string(&registry.gather())
 }
 
 #[cfg(test)]

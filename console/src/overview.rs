@@ -120,8 +120,7 @@ impl Overview {
             let period =
                 Period::new(today.saturating_sub((STRIP_DAYS - 1).days()), today, self.read_ms)?;
             let log = DrillLog::read(&opened.vault, DrillLog::default()).await?;
-            (self.days, self.drills) =
-                (log.aged_audit(period, fleet.max_age()).days.clone(), drills);
+            (self.days, self.drills) = (log.audit(period, fleet.max_age()).days, drills);
         }
         Ok(())
     }

@@ -50,7 +50,6 @@ impl Server {
     }
 
     /// The same behind a reverse proxy, which may end TLS.
-    #[doc(hidden)]
     pub async fn bind_behind(
         listen: Listen,
         external: Option<ExternalUrl>,

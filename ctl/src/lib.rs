@@ -17,7 +17,6 @@ mod keys;
 mod offline;
 mod online;
 mod print;
-#[doc(hidden)]
 pub mod rolling;
 
 pub use console::Console;
@@ -28,7 +27,7 @@ use failure::Failure;
 /// The version of upstream's tools that ours match.
 pub const VERSION: &str = "3.6.16";
 /// The API's version.
-pub const API_VERSION: &str = "3.6";
+pub(crate) const API_VERSION: &str = "3.6";
 
 /// Runs a verb of etcdctl. `program` is the tool's name in messages; `arguments` follow that name.
 /// Returns the process's exit code.

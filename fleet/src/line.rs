@@ -153,7 +153,6 @@ impl Line {
     }
 
     /// What an agent has found in the running etcd.
-    #[doc(hidden)]
     pub fn care(&self) -> Option<care::Report> {
         self.findings.as_ref()?.care(self.checked_ms?)
     }

@@ -118,7 +118,6 @@ impl Location {
 
 impl Fleet {
     /// The greatest allowed age of a backup, if one was given instead of the agents' schedules.
-    #[doc(hidden)]
     pub fn max_age(&self) -> Option<Duration> {
         self.timings.max_age
     }

@@ -24,9 +24,7 @@ mod trace;
 mod watch;
 
 pub use group::{Deletion, Root, group};
-pub use kinds::{
-    REPLACED, is_container, is_going, is_inside, is_short_lived, recorded_release, recorded_version,
-};
+pub use kinds::{REPLACED, is_container, is_going, is_inside, is_short_lived, recorded_release};
 pub(crate) use kinds::{
     destroyed_with, has_manual_addresses, is_finished_pod, is_release_record, is_scaled_down_pod,
     release_of,
@@ -35,7 +33,6 @@ pub use losses::Holders;
 pub use mark::{Distance, Mark, Pause, Period};
 pub use moments::Moments;
 pub use timeline::{Break, Breaks, Timeline};
-#[doc(hidden)]
 pub use trace::Fate;
 pub use trace::{GoneIn, Relations, Trace, Version};
 pub use watch::Watch;

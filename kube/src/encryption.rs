@@ -123,7 +123,7 @@ impl Key {
 
     /// The same key in an entry for one resource, or one wildcard.
     #[must_use]
-    pub fn only_for(&self, resource: &str) -> Key {
+    pub(crate) fn only_for(&self, resource: &str) -> Key {
         Key { resources: vec![resource.to_owned()], is_first: false, ..self.clone() }
     }
 
@@ -139,7 +139,7 @@ impl Key {
 
     /// Whether an API server must not try both on one value. aescbc cannot tell a wrong key, and
     /// the first one that gives a valid padding is taken.
-    pub fn collides_with(&self, other: &Key) -> bool {
+    pub(crate) fn collides_with(&self, other: &Key) -> bool {
         self.id == other.id && self.id.starts_with("aescbc:") && self != other
     }
 

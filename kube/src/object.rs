@@ -150,14 +150,14 @@ impl Object {
     }
 
     /// Whether its status has this condition, and it is true.
-    pub fn has_condition(&self, name: &str) -> bool {
+    pub(crate) fn has_condition(&self, name: &str) -> bool {
         self.list("/status/conditions")
             .iter()
             .any(|it| it["type"] == name && it["status"] == "True")
     }
 
     /// Its kind, if its group belongs to Kubernetes itself; otherwise empty.
-    pub fn built_in_kind(&self) -> &str {
+    pub(crate) fn built_in_kind(&self) -> &str {
         let is_known = SCHEMA.kinds.contains_key(&(self.api_version(), self.kind()));
         if is_known { self.kind() } else { "" }
     }

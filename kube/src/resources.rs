@@ -235,7 +235,7 @@ impl Resources {
     }
 
     /// That one, or else those of the category.
-    pub fn meant_by(&self, word: &str) -> Vec<Arc<Resource>> {
+    pub(crate) fn meant_by(&self, word: &str) -> Vec<Arc<Resource>> {
         let members = self.iter().filter(|it| it.categories.iter().any(|it| it == word));
         self.named(word).map_or_else(|| members.cloned().collect(), |it| vec![it.clone()])
     }

@@ -195,7 +195,6 @@ impl<'a> Revert<'a> {
     ///
     /// # Errors
     /// The API server does not answer.
-    #[doc(hidden)]
     pub async fn judge<'s>(
         &self,
         state: &'s State,

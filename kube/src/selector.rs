@@ -103,7 +103,7 @@ impl Selector {
 
     /// Whether the fields of an object match. Every field can be named, not only those that the API
     /// server indexes.
-    pub fn matches_fields(&self, object: &Object) -> bool {
+    pub(crate) fn matches_fields(&self, object: &Object) -> bool {
         self.matches(|path| Some(field(object, path).unwrap_or_default()))
     }
 

@@ -47,9 +47,8 @@ pub use exclusions::{Exclusion, ExclusionError};
 pub use plan::{Action, Plan, Step};
 pub use report::{Report, Verdict};
 pub use rules::portable;
-pub use stateful::is_claim_of;
-pub use storage::volume_of;
-#[doc(hidden)]
+pub(crate) use stateful::is_claim_of;
+pub(crate) use storage::volume_of;
 pub use {context::Request, present::is_current};
 
 use crate::Object;
@@ -97,7 +96,6 @@ pub struct Options {
 }
 
 /// The objects that the pods of a workload use.
-#[doc(hidden)]
 pub fn used_by(workload: &Object) -> Vec<crate::layout::Place> {
     workloads::references(workload).collect()
 }

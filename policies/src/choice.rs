@@ -6,7 +6,6 @@
 use std::cmp::Reverse;
 
 /// How a timeline is related to that of the vault's newest state.
-#[non_exhaustive]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timeline {
     /// A restore has given it up.
@@ -19,7 +18,6 @@ pub enum Timeline {
 }
 
 /// What holds a state.
-#[non_exhaustive]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Holder {
     /// A member of etcd.
@@ -39,7 +37,6 @@ pub enum Holder {
 }
 
 /// How well a state is known.
-#[non_exhaustive]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Quality {
     /// The cluster had it.
@@ -53,7 +50,6 @@ pub enum Quality {
 }
 
 /// A place in one timeline.
-#[non_exhaustive]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
     /// Its revision.
@@ -71,7 +67,6 @@ impl Position {
 }
 
 /// A state that a recovery could begin with.
-#[non_exhaustive]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
     /// What holds it.
@@ -176,7 +171,6 @@ impl Candidate {
 }
 
 /// The best state, and what a person must know before it is taken.
-#[non_exhaustive]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Choice<'a> {
     /// The state.

@@ -8,7 +8,7 @@
 use std::fmt;
 
 /// Above this difference, a warning is given, milliseconds.
-pub const WARN_MS: i64 = 60_000;
+pub(crate) const WARN_MS: i64 = 60_000;
 /// Above this difference, nothing is forgotten, condemned or swept, milliseconds.
 pub const STOP_MS: i64 = 10 * 60_000;
 
@@ -20,7 +20,7 @@ pub const STOP_MS: i64 = 10 * 60_000;
 /// space for a while. Counting a snapshot with a wrong time would permanently delete a good one
 /// instead. It is not 0, since clocks within a minute count as equal, and a store reports only
 /// whole seconds.
-pub const RETENTION_FUTURE_MS: i64 = WARN_MS;
+pub(crate) const RETENTION_FUTURE_MS: i64 = WARN_MS;
 /// Restore: a snapshot that is later than `now` by more than this gets a warning, and is never
 /// selected by time. The limit is long, since a machine that restores was often just started and
 /// its clock is not set yet. Beyond this difference, a vault also stops forgetting.

@@ -11,14 +11,8 @@ use std::time::Duration;
 /// The longest duration that is accepted: 36,525 days.
 pub const LONGEST: Duration = Duration::from_secs(36_525 * 86_400);
 
-const UNITS: [(&str, u64); 6] = [
-    ("w", 7 * 86_400_000),
-    ("d", 86_400_000),
-    ("h", 3_600_000),
-    ("m", 60_000),
-    ("s", 1_000),
-    ("ms", 1),
-];
+const UNITS: [(&str, u64); 5] =
+    [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
 /// Why a duration was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -49,32 +43,17 @@ pub enum DurationError {
 /// Parses a duration. Units can be in any order. `0` needs no unit.
 pub fn parse(read: &str) -> Result<Duration, DurationError> {
     let syntax = || DurationError::Syntax { read: shorten(read) };
-    let too_long = || DurationError::TooLong { read: shorten(read) };
-    let mut rest = read.trim();
-    if rest == "0" {
-        return Ok(Duration::ZERO);
-    }
-    if rest.is_empty() || rest.len() > 64 {
-        return Err(syntax());
-    }
-    let mut total_ms = 0u64;
-    while !rest.is_empty() {
-        let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
-        let (number, after) = rest.split_at(digits);
-        let letters = after.bytes().take_while(u8::is_ascii_alphabetic).count();
-        let (unit, after) = after.split_at(letters);
-        let unit = if unit == "min" { "m" } else { unit };
-        let (_, unit_ms) = UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(syntax)?;
-        if number.is_empty() {
-            return Err(syntax());
+    // The library also takes `6M` for months and `1 0d` for ten days, and panics at 2^64 seconds.
+    let is_plain = |byte: u8| byte.is_ascii_digit() || b"wdhmins".contains(&byte);
+    let plain = Some(read.trim()).filter(|text| text.len() <= 24 && text.bytes().all(is_plain));
+    match humantime::parse_duration(plain.ok_or_else(syntax)?) {
+        Ok(duration) if duration > LONGEST => Err(DurationError::TooLong { read: shorten(read) }),
+        Ok(duration) if duration.subsec_nanos() % 1_000_000 == 0 => Ok(duration),
+        Err(humantime::DurationError::NumberOverflow) => {
+            Err(DurationError::TooLong { read: shorten(read) })
         }
-        let count: u64 = number.parse().map_err(|_| too_long())?;
-        let part = count.checked_mul(*unit_ms).ok_or_else(too_long)?;
-        total_ms = total_ms.checked_add(part).ok_or_else(too_long)?;
-        rest = after;
+        _ => Err(syntax()),
     }
-    let duration = Duration::from_millis(total_ms);
-    if duration > LONGEST { Err(too_long()) } else { Ok(duration) }
 }
 
 /// Parses how long data is kept. restic and borg read `m` as months, so it must be written `min`.
@@ -96,7 +75,7 @@ pub fn has_bare_m(read: &str) -> bool {
 pub fn text(duration: Duration) -> String {
     let mut rest = duration.as_millis();
     let mut out = String::new();
-    for (unit, unit_ms) in &UNITS[1..] {
+    for (unit, unit_ms) in &UNITS {
         let count = rest / u128::from(*unit_ms);
         rest %= u128::from(*unit_ms);
         if count > 0 {
@@ -185,8 +164,21 @@ mod tests {
     }
 
     #[test]
+    fn a_number_with_one_unit_keeps_the_meaning_of_release_0_2() {
+        let units = [("w", 604_800), ("d", 86_400), ("h", 3_600), ("m", 60), ("min", 60), ("s", 1)];
+        for (unit, seconds) in units {
+            for count in 0..=400 {
+                let read = format!("{count}{unit}");
+                assert_eq!(parse(&read), Ok(Duration::from_secs(count * seconds)), "{read}");
+            }
+        }
+    }
+
+    #[test]
     fn invalid_durations_are_refused() {
-        for read in ["", "7", "h", "-1h", "1.5h", "1 h", "7 days", "1y", "1H", "é"] {
+        let overflow = "18446744073709551615s1000ms";
+        for read in ["", "7", "h", "-1h", "1.5h", "1 0d", "1y", "6M", "1ns", "1h30", "é", overflow]
+        {
             assert!(matches!(parse(read), Err(DurationError::Syntax { .. })), "{read}");
         }
         for read in ["36526d", "99999999999999999999d", "18446744073709551615w"] {

@@ -5,7 +5,6 @@
 //! So a source that differs is judged by how many of the base's keys stem from the past that both
 //! share. That number does not grow, however long the source runs.
 
-#[doc(hidden)]
 pub mod descent;
 mod sample;
 
@@ -237,7 +236,7 @@ impl Evidence {
 
 impl SourceFacts {
     /// Whether the source has no record of the base, and hardly any of its many keys.
-    pub fn has_other_keys(&self) -> bool {
+    pub(crate) fn has_other_keys(&self) -> bool {
         self.common == 0 && self.gone_keys > (2 * MINORITY).max(10 * self.shared_keys)
     }
 

@@ -5,7 +5,6 @@
 //! executes them. Time zone data is part of the binary, so machines with different zone files make
 //! the same decisions.
 
-#[doc(hidden)]
 pub mod choice;
 pub mod clocks;
 pub mod document;
@@ -17,7 +16,6 @@ pub mod level;
 pub mod merge;
 pub mod moment;
 pub mod outcome;
-#[doc(hidden)]
 pub mod promise;
 pub mod providers;
 pub mod prune;

@@ -24,20 +24,20 @@ pub type Id = [u8; 16];
 /// One mebibyte.
 const MIB: u64 = 1 << 20;
 /// The target size of segments, sealed bytes, unless the vault is small or very large.
-pub const TARGET_BYTES: u64 = 64 * MIB;
+pub(crate) const TARGET_BYTES: u64 = 64 * MIB;
 /// The smallest target size, for small vaults.
-pub const TARGET_FLOOR_BYTES: u64 = 8 * MIB;
+pub(crate) const TARGET_FLOOR_BYTES: u64 = 8 * MIB;
 /// Segments with a smaller share of live bytes are copied forward, percent.
-pub const SPARSE_PERCENT: u64 = 60;
+pub(crate) const SPARSE_PERCENT: u64 = 60;
 /// The smallest number of neighbours that are joined.
-pub const JOIN_NEIGHBOURS: usize = 8;
+pub(crate) const JOIN_NEIGHBOURS: usize = 8;
 /// The minimum budget of a round, sealed bytes.
-pub const BUDGET_FLOOR_BYTES: u64 = 128 * MIB;
+pub(crate) const BUDGET_FLOOR_BYTES: u64 = 128 * MIB;
 /// The share of live bytes that a round may upload again, percent.
-pub const BUDGET_PERCENT: u64 = 5;
+pub(crate) const BUDGET_PERCENT: u64 = 5;
 /// The gain of having one object less, bytes. A request takes about as long as transferring this
 /// much at 20 MiB/s.
-pub const OBJECT_WORTH_BYTES: u64 = MIB;
+pub(crate) const OBJECT_WORTH_BYTES: u64 = MIB;
 
 /// Facts about one segment of the newest snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,7 +114,7 @@ pub fn is_short_lived(newer: usize) -> bool {
 }
 
 /// The number of bytes that one round may upload again.
-pub fn budget_bytes(live_sealed_bytes: u64) -> u64 {
+pub(crate) fn budget_bytes(live_sealed_bytes: u64) -> u64 {
     BUDGET_FLOOR_BYTES.max(share(live_sealed_bytes, BUDGET_PERCENT, 100))
 }
 
@@ -169,7 +169,7 @@ fn copy(members: &[&SegmentFact], reason: CopyReason) -> CopyForward {
 
 impl SegmentFact {
     /// The stored size of its live records, estimated from their share and rounded up.
-    pub fn live_sealed_bytes(&self) -> u64 {
+    pub(crate) fn live_sealed_bytes(&self) -> u64 {
         if self.live_bytes >= self.record_bytes {
             return if self.live_bytes == 0 { 0 } else { self.sealed_bytes };
         }

@@ -9,7 +9,7 @@
 mod words;
 
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
-use jiff::{Span, Timestamp, ToSpan, Zoned, civil};
+use jiff::{Span, Timestamp, ToSpan, ZonedDateTime, civil};
 use std::fmt;
 
 use words::{Day, Parts, ZoneWord};
@@ -30,7 +30,7 @@ pub enum Direction {
 /// A point in time, and what was assumed to find it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Moment {
-    at: Zoned,
+    at: ZonedDateTime,
     /// What was assumed, each with the way to specify something else.
     pub notes: Vec<String>,
 }
@@ -55,7 +55,7 @@ impl Moment {
         zone: &TimeZone,
         direction: Direction,
     ) -> Result<Moment, MomentError> {
-        let reader = Reader { now: now.to_zoned(zone.clone()), direction };
+        let reader = Reader { now: now.to_zoned_datetime(zone.clone()), direction };
         reader.read(text).map_err(|why| MomentError {
             read: text.chars().take(MOST_BYTES).collect(),
             why,
@@ -83,7 +83,7 @@ impl fmt::Display for Moment {
 }
 
 struct Reader {
-    now: Zoned,
+    now: ZonedDateTime,
     direction: Direction,
 }
 
@@ -100,7 +100,7 @@ impl Reader {
             return Ok(Moment { at: self.now.clone(), notes: Vec::new() });
         }
         if let Some(at) = words::since_1970(&text) {
-            let at = at?.to_zoned(self.now.time_zone().clone());
+            let at = at?.to_zoned_datetime(self.now.time_zone().clone());
             return Ok(Moment { at, notes: Vec::new() });
         }
         if let Some((span, ahead)) = words::span(&text) {
@@ -188,7 +188,7 @@ impl Reader {
         &self,
         wall: civil::DateTime,
         parts: &Parts,
-        here: &Zoned,
+        here: &ZonedDateTime,
     ) -> Result<Moment, String> {
         let outside = |_| "is outside the supported range of dates".to_owned();
         let zone = here.time_zone();
@@ -196,7 +196,10 @@ impl Reader {
         if let Some(ZoneWord::Short(word)) = &parts.zone {
             let offset = short_zone(word, wall, zone)?;
             let at = offset.to_timestamp(wall).map_err(outside)?;
-            return Ok(Moment { at: at.to_zoned(TimeZone::fixed(offset)), notes: Vec::new() });
+            return Ok(Moment {
+                at: at.to_zoned_datetime(TimeZone::fixed(offset)),
+                notes: Vec::new(),
+            });
         }
         let shown = wall.strftime("%Y-%m-%d %H:%M");
         let (at, notes) = match ambiguous.offset() {
@@ -222,7 +225,7 @@ impl Reader {
                 (at, vec![note])
             }
         };
-        Ok(Moment { at: at.map_err(outside)?.to_zoned(zone.clone()), notes })
+        Ok(Moment { at: at.map_err(outside)?.to_zoned_datetime(zone.clone()), notes })
     }
 
     fn clock(&self) -> String {
@@ -245,7 +248,7 @@ impl Reader {
 }
 
 /// The given day, or the first one to try and the period by which it can be moved.
-fn first_day(parts: &Parts, here: &Zoned) -> Result<(civil::Date, Option<Span>), String> {
+fn first_day(parts: &Parts, here: &ZonedDateTime) -> Result<(civil::Date, Option<Span>), String> {
     let today = here.date();
     let outside = |_| "is outside the supported range of dates".to_owned();
     Ok(match (parts.day, parts.weekday) {

@@ -4,7 +4,6 @@
 use crate::clocks::RESTORE_FUTURE_MS;
 
 /// What the policy promises.
-#[non_exhaustive]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Promise {
     /// How far back every revision can be restored; `None`: there is no revision log.
@@ -16,7 +15,6 @@ pub struct Promise {
 }
 
 /// What was found in a vault and its replicas.
-#[non_exhaustive]
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Found {
     /// The times for which the store has lost or withholds data.
@@ -32,7 +30,6 @@ pub struct Found {
 }
 
 /// A time whose states cannot be restored because of the store.
-#[non_exhaustive]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hole {
     /// Its beginning.
@@ -44,7 +41,6 @@ pub struct Hole {
 }
 
 /// A part of the promise that is not kept.
-#[non_exhaustive]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Shortfall {
     /// A hole in the window.

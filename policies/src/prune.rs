@@ -21,7 +21,7 @@ mod floor;
 mod pinned;
 mod reasons;
 
-pub use floor::{CommitFact, KEPT_COMMITS, KEPT_COMMITS_MS, next_floor};
+pub use floor::{CommitFact, KEPT_COMMITS, next_floor};
 pub use pinned::{PinnedBytes, pinned_bytes};
 pub use reasons::{CondemnReason, SweepReason, WaitReason};
 

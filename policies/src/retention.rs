@@ -21,7 +21,7 @@ mod policy;
 mod reasons;
 
 pub use flood::{keep_through_flood, without_backdating};
-pub use policy::{LINEAGES, PolicyError, RECENT, RetentionPolicy};
+pub use policy::{LINEAGES, RECENT, RetentionPolicy};
 pub use reasons::{ForgetReason, KeepReason, Outcome, RetentionDecision, Rule};
 
 use crate::clocks::{Agreement, Clocks};

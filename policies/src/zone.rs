@@ -36,7 +36,7 @@ impl Zone {
     }
 
     /// The local time at this moment.
-    pub fn wall(&self, at: Timestamp) -> civil::DateTime {
+    pub(crate) fn wall(&self, at: Timestamp) -> civil::DateTime {
         self.zone.to_datetime(at)
     }
 

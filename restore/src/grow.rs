@@ -24,10 +24,10 @@ use holdfast_policies::duration;
 use holdfast_policies::outcome::{Caveat, Kind, Noted, Permit};
 use tokio::time::Instant;
 
+pub use health::EqualHash;
 pub(crate) use health::have_equal_data;
-pub use health::{EqualHash, ReachableMember};
 pub use narrator::Report;
-pub use peer_url::Reach;
+pub(crate) use peer_url::Reach;
 pub use plan::{GrowPlan, MemberStart, NewMember, PlannedStep, Stage};
 pub use quota::ClusterQuota;
 pub use report::{GrowEvent, GrowReport};

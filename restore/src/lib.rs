@@ -32,10 +32,8 @@ pub use database::{export, rebuild};
 pub use member::{check, plan, restore, swap};
 pub use node::{control_plane, server, start};
 pub use read::{browse, fetch, past, point, select, state, users};
-#[doc(hidden)]
 pub use read::{candidates, usage};
 pub use support::origin::Origin;
 pub use support::{spool, text};
-#[doc(hidden)]
 pub use verify::promise;
 pub use verify::{accepted, drill, evidence, readiness};

@@ -27,7 +27,6 @@ use crate::support::shell::shell_line;
 
 pub use command::Command;
 pub use manifest::{BadManifest, EtcdManifest};
-#[doc(hidden)]
 pub use quota::DEFAULT_BYTES as DEFAULT_QUOTA;
 
 /// Where kubelet reads static pods.

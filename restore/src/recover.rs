@@ -22,9 +22,7 @@ pub(crate) use files::api_server;
 pub use files::{installation, journal, prepare};
 pub use look::earlier::stored_node;
 pub use look::{elsewhere, stopped, survey};
-#[doc(hidden)]
 pub use machine::addresses::is_local_url;
-#[doc(hidden)]
 pub use machine::probe::versions;
 pub use machine::{leader, services};
 

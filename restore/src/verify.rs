@@ -4,7 +4,6 @@
 pub mod accepted;
 pub mod drill;
 pub mod evidence;
-#[doc(hidden)]
 mod objections;
 pub mod promise;
 pub mod readiness;

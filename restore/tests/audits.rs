@@ -5,9 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use holdfast_policies::retention::RetentionPolicy;
-use holdfast_restore::drill::{
-    AgedAudit, DrillLog, Period, PeriodError, page_of_aged_period, page_of_period,
-};
+use holdfast_restore::drill::{Audit, DrillLog, Period, PeriodError, page_of_period};
 use holdfast_restore::readiness::Findings;
 use holdfast_vault::check::{CheckOptions, Level};
 use holdfast_vault::clock::Clock;
@@ -110,13 +108,13 @@ impl Site {
     }
 
     /// From the day before the vault was created.
-    async fn audit(&self) -> AgedAudit {
+    async fn audit(&self) -> Audit {
         self.audit_within(None).await
     }
 
-    async fn audit_within(&self, max_age: Option<Duration>) -> AgedAudit {
+    async fn audit_within(&self, max_age: Option<Duration>) -> Audit {
         let period = Period::covering(START_MS - DAY_MS, i64::MAX, self.clock.now_ms()).unwrap();
-        DrillLog::read(&self.vault, DrillLog::default()).await.unwrap().aged_audit(period, max_age)
+        DrillLog::read(&self.vault, DrillLog::default()).await.unwrap().audit(period, max_age)
     }
 
     async fn signs(&self) -> String {
@@ -247,18 +245,14 @@ async fn a_day_with_overdue_data_is_not_proven() {
     assert_eq!(site.signs().await, "·✓▲▲✓");
     let audit = site.audit().await;
     assert_eq!(audit.age_summary().unwrap(), "oldest 39d 0h, overdue in 2 drills");
-    let page = page_of_aged_period(&audit);
+    let page = page_of_period(&audit);
     for part in ["proven on 2 of 4 days", "On 2 days, a drill restored data", ">39d 0h<"] {
         assert!(page.contains(part), "{part}: {page}");
     }
 
-    let mut json = serde_json::to_value(&audit).unwrap();
+    let json = serde_json::to_value(&audit).unwrap();
     let oldest = &json["drills"][2];
     assert!(oldest["data_age_ms"] == 39 * DAY_MS && oldest["is_data_overdue"] == true, "{oldest}");
-    for drill in json["drills"].as_array_mut().unwrap() {
-        drill.as_object_mut().unwrap().retain(|field, _| !field.contains("data_"));
-    }
-    assert_eq!(json, serde_json::to_value(&*audit).unwrap(), "the other fields are the released");
 
     let weekly = site.audit_within(Some(Duration::from_secs(8 * 86_400))).await;
     assert_eq!(weekly.drills_summary(), "3 passed, 1 passed in part");

@@ -307,7 +307,11 @@ async fn a_failed_drill_without_a_report_stays_known_after_the_next_one_has_pass
     let time_ms = vault.access().clock().now_ms() - 9;
     let summary = async |vault: &Vault| {
         let period = Period::covering(time_ms, i64::MAX, vault.access().clock().now_ms()).unwrap();
-        DrillLog::read(vault, DrillLog::default()).await.unwrap().audit(period).drills_summary()
+        DrillLog::read(vault, DrillLog::default())
+            .await
+            .unwrap()
+            .audit(period, None)
+            .drills_summary()
     };
     let failure = |check: &str, commit, time_ms| {
         let (check, passed) = (check.to_owned(), Some(false));
@@ -358,7 +362,7 @@ async fn a_drill_records_the_age_of_its_data() {
 
         let period = Period::covering(taken_ms, i64::MAX, report.finished_ms).unwrap();
         let log = DrillLog::read(&vault, DrillLog::default()).await.unwrap();
-        let audit = log.aged_audit(period, None);
+        let audit = log.audit(period, None);
         assert_eq!(audit.drills[0].result == DrillResult::Partial, is_overdue, "{audit:?}");
         let listed = &serde_json::to_value(&audit).unwrap()["drills"][0];
         assert_eq!(listed["data_age_ms"], report.started_ms - taken_ms);

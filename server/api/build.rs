@@ -3,12 +3,11 @@
 
 use protox::prost_reflect::prost_types::field_descriptor_proto::Type;
 
-const PROTOS: [&str; 13] = [
+const PROTOS: [&str; 12] = [
     "authpb.proto",
     "etcdserver.proto",
     "etcdserverpb.proto",
     "health.proto",
-    "holdfast.proto",
     "leasepb.proto",
     "membershippb.proto",
     "mvccpb.proto",
@@ -30,12 +29,7 @@ const SECRET: [&str; 6] = [
 ];
 
 /// Fields that are taken from the receive buffer without a copy.
-const SHARED: [&str; 4] = [
-    ".mvccpb.KeyValue",
-    ".etcdserverpb.SnapshotResponse.blob",
-    ".holdfast.v1.ChangesResponse.payload",
-    ".raftpb",
-];
+const SHARED: [&str; 3] = [".mvccpb.KeyValue", ".etcdserverpb.SnapshotResponse.blob", ".raftpb"];
 
 /// Messages whose strings are names and passwords. They are compared and stored byte by byte, so
 /// they are generated as bytes; see src/wire.rs. For the JSON gateway they remain strings.

@@ -101,7 +101,7 @@ pub struct Reading {
 }
 
 /// Short usage text, printed after an error.
-pub const USAGE: &str = "Usage:
+pub(crate) const USAGE: &str = "Usage:
 
   etcd [flags]
     Runs a member.

@@ -98,7 +98,7 @@ pub struct Listeners {
 
 /// The handlers for each kind of listener.
 #[derive(Clone)]
-pub struct Handlers {
+pub(crate) struct Handlers {
     /// RPCs.
     pub grpc: Handler,
     /// Pages of the client port.
@@ -125,7 +125,7 @@ pub struct Running {
 ///
 /// # Errors
 /// They cannot be written.
-pub fn make_certificates(config: &mut Config, logger: &Logger) -> Result<(), TlsError> {
+pub(crate) fn make_certificates(config: &mut Config, logger: &Logger) -> Result<(), TlsError> {
     let fixtures = config.data_dir.join("fixtures");
     let of_clients = [&config.listen_client_urls[..], &config.listen_client_http_urls[..]].concat();
     for (kind, urls, tls) in [
@@ -279,7 +279,7 @@ impl Listeners {
 impl Running {
     /// Serves metrics and probes. They answer without a quorum too, or kubelet would kill a member
     /// that only waits for the others.
-    pub fn serve_metrics(&mut self, handlers: &Handlers) {
+    pub(crate) fn serve_metrics(&mut self, handlers: &Handlers) {
         let of_metrics = |listener: &mut Listener| listener.purpose == Purpose::Metrics;
         for listener in self.rest.extract_if(.., of_metrics).collect::<Vec<_>>() {
             self.start(listener, handlers);
@@ -287,7 +287,7 @@ impl Running {
     }
 
     /// Serves clients, once the member is ready.
-    pub fn serve_clients(&mut self, handlers: &Handlers) {
+    pub(crate) fn serve_clients(&mut self, handlers: &Handlers) {
         for listener in std::mem::take(&mut self.rest) {
             self.start(listener, handlers);
         }

@@ -88,7 +88,7 @@ impl Logger {
     }
 
     /// Logs to standard error in JSON, from level info. Used until the configuration is known.
-    pub fn before_configuration() -> Logger {
+    pub(crate) fn before_configuration() -> Logger {
         Logger::new(Level::Info, Format::Json, vec![Output::stderr()])
     }
 
@@ -104,7 +104,7 @@ impl Logger {
             return;
         }
         let caller = Location::caller();
-        let line = encode::Line { level, message, fields, caller, at: jiff::Zoned::now() };
+        let line = encode::Line { level, message, fields, caller, at: jiff::ZonedDateTime::now() };
         let text = match self.inner.format {
             Format::Json => line.json(),
             Format::Console => line.console(),

@@ -7,15 +7,17 @@
 mod families;
 mod names;
 mod process;
-mod value;
 
-pub use families::{Counter, Gauge, Histogram};
 pub use process::Runtime;
+pub use prometheus::{Gauge, Histogram, IntCounter as Counter};
 
-use families::Family;
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
-use std::sync::{Arc, Mutex};
+use families::Families;
+use prometheus::proto::MetricFamily;
+use prometheus::{GaugeVec, HistogramOpts, HistogramVec, IntCounterVec, Opts};
+use prometheus::{Registry, TextEncoder};
+use std::sync::{Arc, Mutex, PoisonError};
+
+const VALID: &str = "the names are constant and valid";
 
 /// The type of a family.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -26,12 +28,7 @@ pub(crate) enum FamilyKind {
     Gauge,
     /// Counts values in buckets with these upper bounds.
     Histogram(&'static [f64]),
-    /// Quantiles; always empty here.
-    Summary,
 }
-
-/// Writes families when the page is read.
-pub(crate) type Collector = Box<dyn Fn(&mut Page) + Send + Sync>;
 
 /// All metrics of the process. Cheap to clone; clones share the values.
 #[derive(Clone)]
@@ -40,17 +37,19 @@ pub struct Metrics {
 }
 
 struct Inner {
-    families: BTreeMap<&'static str, Family>,
-    collectors: Mutex<Vec<Collector>>,
+    registry: Registry,
+    counters: Families<Counter>,
+    gauges: Families<Gauge>,
+    histograms: Families<Histogram>,
     refreshers: Mutex<Vec<Refresher>>,
 }
 
-/// Updates gauges before the page is written.
-pub(crate) type Refresher = Box<dyn Fn() + Send + Sync>;
+/// Runs before the page is written. It updates gauges, or adds families of its own.
+pub(crate) type Refresher = Box<dyn Fn(&mut Vec<MetricFamily>) + Send + Sync>;
 
 impl std::fmt::Debug for Metrics {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Metrics({} families)", self.inner.families.len())
+        f.write_str("Metrics")
     }
 }
 
@@ -63,11 +62,7 @@ impl Default for Metrics {
 impl Metrics {
     /// Creates all families at zero.
     pub fn new() -> Metrics {
-        let family = |row: &names::FamilySpec| (row.name, Family::new(row));
-        let families = names::FAMILIES.iter().map(family).collect();
-        let (collectors, refreshers) = (Mutex::default(), Mutex::default());
-        let inner = Inner { families, collectors, refreshers };
-        let metrics = Metrics { inner: Arc::new(inner) };
+        let metrics = Metrics { inner: Arc::new(Inner::new().expect(VALID)) };
         for status in ["200", "500", "503"] {
             metrics.counter_with("promhttp_metric_handler_requests_total", &[status]);
         }
@@ -80,8 +75,8 @@ impl Metrics {
     }
 
     /// The counter of a family with these label values.
-    pub fn counter_with(&self, name: &str, labels: &[&str]) -> Counter {
-        self.inner.families.get(name).map(|family| family.counter(labels)).unwrap_or_default()
+    pub(crate) fn counter_with(&self, name: &str, labels: &[&str]) -> Counter {
+        self.inner.counters.series(name, labels)
     }
 
     /// A gauge without labels.
@@ -90,108 +85,71 @@ impl Metrics {
     }
 
     /// The gauge of a family with these label values.
-    pub fn gauge_with(&self, name: &str, labels: &[&str]) -> Gauge {
-        self.inner.families.get(name).map(|family| family.gauge(labels)).unwrap_or_default()
+    pub(crate) fn gauge_with(&self, name: &str, labels: &[&str]) -> Gauge {
+        self.inner.gauges.series(name, labels)
     }
 
     /// A histogram without labels.
-    pub fn histogram(&self, name: &str) -> Histogram {
+    pub(crate) fn histogram(&self, name: &str) -> Histogram {
         self.histogram_with(name, &[])
     }
 
     /// The histogram of a family with these label values.
-    pub fn histogram_with(&self, name: &str, labels: &[&str]) -> Histogram {
-        self.inner.families.get(name).map(|family| family.histogram(labels)).unwrap_or_default()
+    pub(crate) fn histogram_with(&self, name: &str, labels: &[&str]) -> Histogram {
+        self.inner.histograms.series(name, labels)
     }
 
-    /// Removes all series of a family. For a family whose only series changes its labels.
+    /// Removes all series of a gauge. For one whose only series changes its labels.
     pub fn clear(&self, name: &str) {
-        if let Some(family) = self.inner.families.get(name) {
-            family.clear();
-        }
+        self.inner.gauges.clear(name);
     }
 
-    /// Adds a function that writes families to the page.
-    pub(crate) fn collect(&self, collector: Collector) {
-        self.inner.collectors.lock().unwrap_or_else(|lock| lock.into_inner()).push(collector);
+    /// For families that are not in [`names::FAMILIES`].
+    pub(crate) fn registry(&self) -> &Registry {
+        &self.inner.registry
     }
 
-    /// Adds a function that updates gauges before the page is written.
+    /// Adds a function that runs before the page is written.
     pub(crate) fn refresh(&self, refresher: Refresher) {
-        self.inner.refreshers.lock().unwrap_or_else(|lock| lock.into_inner()).push(refresher);
+        self.inner.refreshers.lock().unwrap_or_else(PoisonError::into_inner).push(refresher);
     }
 
-    /// The text of the page.
+    /// The text of the page, with its families sorted by name.
     pub fn page(&self) -> String {
-        for refresh in self.inner.refreshers.lock().unwrap_or_else(|lock| lock.into_inner()).iter()
-        {
-            refresh();
+        let mut families = Vec::new();
+        for refresh in self.inner.refreshers.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+            refresh(&mut families);
         }
-        let mut page = Page::default();
-        for family in self.inner.families.values() {
-            family.write(&mut page);
-        }
-        for collector in
-            self.inner.collectors.lock().unwrap_or_else(|lock| lock.into_inner()).iter()
-        {
-            collector(&mut page);
-        }
-        page.text()
+        families.extend(self.inner.registry.gather());
+        families.sort_by(|one, other| one.name().cmp(other.name()));
+        TextEncoder.encode_to_string(&families).expect("each family has a name and a sample")
     }
 }
 
-/// A page being written, with its families sorted by name.
-#[derive(Debug, Default)]
-pub(crate) struct Page {
-    families: BTreeMap<&'static str, String>,
-}
-
-impl Page {
-    /// Starts a family.
-    pub(crate) fn family(
-        &mut self,
-        name: &'static str,
-        kind: FamilyKind,
-        help: &str,
-    ) -> Samples<'_> {
-        let kind = match kind {
-            FamilyKind::Counter => "counter",
-            FamilyKind::Gauge => "gauge",
-            FamilyKind::Histogram(_) => "histogram",
-            FamilyKind::Summary => "summary",
+impl Inner {
+    fn new() -> prometheus::Result<Inner> {
+        let hidden = || Opts::new("hidden", "Not on the page.");
+        let mut inner = Inner {
+            registry: Registry::new(),
+            counters: Families::new(Counter::with_opts(hidden())?),
+            gauges: Families::new(Gauge::with_opts(hidden())?),
+            histograms: Families::new(Histogram::with_opts(hidden().into())?),
+            refreshers: Mutex::default(),
         };
-        let text = self.families.entry(name).or_default();
-        // Writing to a string cannot fail.
-        let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
-        Samples { name, text }
-    }
-
-    fn text(self) -> String {
-        self.families.into_values().collect()
-    }
-}
-
-/// Writes the lines of one family.
-#[derive(Debug)]
-pub(crate) struct Samples<'a> {
-    name: &'static str,
-    text: &'a mut String,
-}
-
-impl Samples<'_> {
-    /// One line: `name suffix {labels} value`.
-    pub(crate) fn sample(&mut self, suffix: &str, labels: &[(&str, &str)], value: f64) {
-        self.text.push_str(self.name);
-        self.text.push_str(suffix);
-        for (index, (label, text)) in labels.iter().enumerate() {
-            let text = text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-            let before = if index == 0 { '{' } else { ',' };
-            let _ = write!(self.text, "{before}{label}=\"{text}\"");
+        for row in names::FAMILIES {
+            let options = Opts::new(row.name, row.help);
+            inner.registry.register(match row.kind {
+                FamilyKind::Counter => {
+                    inner.counters.add(row, IntCounterVec::new(options, row.labels)?)
+                }
+                FamilyKind::Gauge => inner.gauges.add(row, GaugeVec::new(options, row.labels)?),
+                FamilyKind::Histogram(bounds) => {
+                    let options = HistogramOpts::from(options).buckets(bounds.to_vec());
+                    inner.histograms.add(row, HistogramVec::new(options, row.labels)?)
+                }
+            })?;
         }
-        if !labels.is_empty() {
-            self.text.push('}');
-        }
-        let _ = writeln!(self.text, " {}", value::number(value));
+        Ok(inner)
     }
 }
 
@@ -202,7 +160,7 @@ mod tests {
     #[test]
     fn page_has_upstreams_format() {
         let metrics = Metrics::new();
-        metrics.counter("etcd_mvcc_put_total").add(2);
+        metrics.counter("etcd_mvcc_put_total").inc_by(2);
         metrics.gauge_with("etcd_server_version", &["3.6.16"]).set(1.0);
         metrics.histogram("etcd_disk_wal_fsync_duration_seconds").observe(0.003);
         let page = metrics.page();
@@ -228,14 +186,14 @@ mod tests {
         let metrics = Metrics::new();
         for number in 0..5_000 {
             let version = format!("v\"{number}\n");
-            metrics.counter_with("etcd_server_client_requests_total", &[&version, "unary"]).add(1);
+            metrics.counter_with("etcd_server_client_requests_total", &[&version, "unary"]).inc();
         }
         let page = metrics.page();
         let series =
             page.lines().filter(|line| line.starts_with("etcd_server_client_requests_total{"));
         assert_eq!(series.count(), families::MAX_SERIES);
         assert!(page.contains("client_api_version=\"v\\\"0\\n\""), "{page}");
-        metrics.counter("no_such_metric").add(1);
+        metrics.counter("no_such_metric").inc();
         assert!(!metrics.page().contains("no_such_metric"));
     }
 }

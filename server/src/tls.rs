@@ -18,7 +18,7 @@ mod server_certificate;
 #[cfg(test)]
 mod version1_tests;
 
-pub use error_text::go_error_text;
+pub(crate) use error_text::go_error_text;
 pub(crate) use names::check_address;
 pub(crate) use peer::PeerTls;
 pub use self_signed::make as make_self_signed;

@@ -6,10 +6,10 @@ pub const VERSION: &str = "3.6.16";
 
 /// Reported where upstream reports a git commit: this program's own version, so that nobody
 /// mistakes it for an upstream build.
-pub const BUILD: &str = concat!("holdfast-", env!("CARGO_PKG_VERSION"));
+pub(crate) const BUILD: &str = concat!("holdfast-", env!("CARGO_PKG_VERSION"));
 
 /// Reported where upstream reports Go's version.
-pub const RUNTIME: &str = "none (Rust)";
+pub(crate) const RUNTIME: &str = "none (Rust)";
 
 /// The operating system's name in Go.
 pub fn os() -> &'static str {

@@ -5,7 +5,7 @@ use super::etcdctl::{self, EtcdctlArguments};
 use clap::Args;
 use holdfast_agent::Config;
 use holdfast_agent::care::Inspector;
-use holdfast_agent::config::{CareConfig, Size};
+use holdfast_agent::config::Size;
 use holdfast_policies::outcome::Failure;
 use holdfast_vault::care::{Finding, Report, Severity};
 use serde_json::{Value, json};
@@ -48,7 +48,7 @@ impl ClusterArguments {
         let mut known = configured.iter().flat_map(|own| &own.endpoints);
         let is_configured = known.any(|url| etcd.endpoints.contains(url));
         let own = config.as_ref().filter(|_| is_configured);
-        let mut care = own.map(CareConfig::of).transpose()?.unwrap_or_default();
+        let mut care = own.map(|config| config.care.clone()).unwrap_or_default();
         if let Some(path) = &self.data_dir {
             let text = format!("--data-dir: {} is no directory", path.display());
             anyhow::ensure!(path.is_dir(), Failure::Configuration.because(text));

@@ -9,7 +9,7 @@ use super::table::Table;
 use super::{now_ms, runtime};
 use clap::Args;
 use holdfast_policies::outcome::{Kind, Outcome};
-use holdfast_restore::drill::{AgedAudit, DayResult, DrillLog, Period, page_of_aged_period};
+use holdfast_restore::drill::{Audit, DayResult, DrillLog, Period, page_of_period};
 use holdfast_restore::text;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -43,10 +43,10 @@ pub(crate) fn run(arguments: &DrillsArguments, outcome: &Outcome) -> anyhow::Res
     let audit = runtime()?.block_on(async {
         let vault = arguments.vault.resolve(outcome)?.open(outcome).await?;
         let log = DrillLog::read(&vault, DrillLog::default()).await?;
-        anyhow::Ok(log.aged_audit(period, arguments.max_age))
+        anyhow::Ok(log.audit(period, arguments.max_age))
     })?;
     if let Some(file) = &arguments.report {
-        write_page(file, &page_of_aged_period(&audit))?;
+        write_page(file, &page_of_period(&audit))?;
     }
     if arguments.output == Output::Table {
         print(&audit);
@@ -55,7 +55,7 @@ pub(crate) fn run(arguments: &DrillsArguments, outcome: &Outcome) -> anyhow::Res
     Ok(Document::object(serde_json::to_value(&audit)?))
 }
 
-fn print(audit: &AgedAudit) {
+fn print(audit: &Audit) {
     outln!("Drills of {}, {} (UTC)", audit.name(), audit.period);
     crate::cli::output::Stream::for_people().line(&table(audit).to_string());
     outln!("Drills: {}", audit.drills_summary());
@@ -65,7 +65,7 @@ fn print(audit: &AgedAudit) {
 }
 
 /// The drills and the gaps between them, oldest first.
-fn table(audit: &AgedAudit) -> Table {
+fn table(audit: &Audit) -> Table {
     let mut rows = Vec::new();
     for gap in audit.gaps() {
         let (result, details) = match (gap.result, text::count(gap.days, "day")) {
@@ -75,14 +75,14 @@ fn table(audit: &AgedAudit) -> Table {
         let cells = [&gap.period.to_string(), result, "", "", "", &details].map(str::to_owned);
         rows.push((*gap.period.dates().start(), cells));
     }
-    for (drill, age) in audit.aged_drills() {
+    for drill in &audit.drills {
         let result = match drill.result.into() {
             DayResult::Failed => "FAILED",
             result => result.words(),
         };
         let took = drill.recovery_ms.map(text::seconds).unwrap_or_default();
         let (ended, host) = (text::time(drill.finished_ms), drill.host.clone());
-        let age = age.map(|age| age.to_string()).unwrap_or_default();
+        let age = drill.age.map(|age| age.to_string()).unwrap_or_default();
         rows.push((drill.date(), [ended, result.to_owned(), age, took, host, drill.details()]));
     }
     rows.sort_by_key(|(date, _)| *date);

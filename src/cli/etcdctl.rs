@@ -122,8 +122,7 @@ impl EtcdctlArguments {
             or_variable(self.discovery_srv.as_ref(), "discovery-srv").is_none(),
             "--discovery-srv and ETCDCTL_DISCOVERY_SRV are not supported: give --endpoints"
         );
-        let given =
-            Some(self.common.endpoints.join(",")).filter(|_| !self.common.endpoints.is_empty());
+        let given = (!self.common.endpoints.is_empty()).then(|| self.common.endpoints.join(","));
         let endpoints = or_variable(given.as_ref(), "endpoints");
         let endpoints = endpoints.as_deref().unwrap_or("127.0.0.1:2379");
         let mut section = Section::default();

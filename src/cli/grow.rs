@@ -41,7 +41,7 @@ pub(crate) struct GrowArguments {
     #[arg(long, value_name = "DURATION", default_value = "60m", value_parser = super::duration_or_number::<60>)]
     wait: Duration,
     /// Print the plan without changing anything
-    #[arg(long = "dry-run", alias = "plan-only")]
+    #[arg(long = "dry-run")]
     plan_only: bool,
     #[command(flatten)]
     tls: TlsArguments,
@@ -53,7 +53,6 @@ pub(crate) struct EtcdArguments {
     /// Client URL of a running member; can be repeated
     #[arg(
         long,
-        alias = "endpoint",
         value_name = "URL",
         required = true,
         value_delimiter = ',',

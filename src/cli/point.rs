@@ -305,7 +305,7 @@ pub(super) async fn refuse_future(time: Option<&Moment>, chain: &Chain) -> anyho
 "that time is in the future, so nothing was changed. You gave {time}, but this machine has \
          {}, and the vault has nothing as late. Add your time zone, as in \"15:00 +01:00\", or leave \
          the time out for the newest state",
-        jiff::Zoned::now().strftime("%Y-%m-%d %H:%M:%S %:z (%Z)"))));
+        jiff::ZonedDateTime::now().strftime("%Y-%m-%d %H:%M:%S %:z (%Z)"))));
     Ok(())
 }
 

@@ -72,7 +72,7 @@ pub(crate) struct RecoverArguments {
     #[arg(short, long)]
     yes: bool,
     /// Look, check and print the plan, and change nothing
-    #[arg(long, alias = "plan-only")]
+    #[arg(long)]
     dry_run: bool,
     /// Only stop kubelet, the API server and etcd on this node, so that another can go back in time
     #[arg(long, conflicts_with_all = ["join", "lost", "survivor"])]
@@ -603,7 +603,7 @@ fn supply(place: &VaultPlace) -> anyhow::Result<Supply> {
     };
     let environment = place.place.credentials.environment().without_home(&stores);
     Ok(Supply {
-        address: Some(place.place.address.clone()).filter(|_| !place.is_past()),
+        address: (!place.is_past()).then(|| place.place.address.clone()),
         keys: keys.transpose()?.map(|keys| secret(&keys[..])),
         credentials: secret(environment.as_file().as_bytes()),
     })

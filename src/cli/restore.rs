@@ -58,7 +58,7 @@ pub(crate) struct RestoreArguments {
     #[arg(long)]
     skip_hash: bool,
     /// Print the plan without changing anything
-    #[arg(long = "dry-run", alias = "plan-only")]
+    #[arg(long = "dry-run")]
     plan_only: bool,
 }
 

@@ -210,8 +210,7 @@ impl<'a> Run<'a> {
             true => super::browse::sensitive_prefixes(vault.chain(), outcome).await,
             false => Vec::new(),
         };
-        let earlier =
-            Some(selected.number).filter(|_| selected.is_from_earlier_history(vault.chain()));
+        let earlier = selected.is_from_earlier_history(vault.chain()).then_some(selected.number);
         let history =
             super::given_flags([("--snapshot", earlier.map(|number| number.to_string()))]);
         // The revisions of another cluster mean nothing in the vault.

@@ -56,7 +56,7 @@ pub(crate) struct SetupArguments {
     /// file:///path [default: from /etc/holdfast/agent.yaml]
     url: Option<OsString>,
     /// The same address as an option
-    #[arg(long, alias = "from", value_name = "URL", conflicts_with = "url")]
+    #[arg(long, value_name = "URL", conflicts_with = "url")]
     to: Option<OsString>,
     /// The recovery sheet of the first node, or your own EncryptionConfiguration [default: a new
     /// key]
@@ -164,7 +164,7 @@ impl SetupArguments {
                 );
                 files.put(private_file(&absolute(&own), keys.content.to_vec()));
                 config.vault.encryption_config =
-                    Some(path.clone()).filter(|_| !own.exists()).or(Some(own));
+                    Some(if own.exists() { own } else { path.clone() });
             }
             None if own.exists() => {}
             None if is_new => {

@@ -105,13 +105,8 @@ impl std::str::FromStr for AtLeast {
         let (number, digest) = text.split_once(':').map_or((text, None), |(n, d)| (n, Some(d)));
         let number = number.parse().map_err(|_| format!("`{number}` is not a commit's number"))?;
         let wrong = || "the digest after the colon must have 64 hex digits".to_owned();
-        let byte = |at: usize, digest: &str| {
-            let pair = digest.get(2 * at..2 * at + 2)?;
-            u8::from_str_radix(pair, 16).ok()
-        };
         let parse = |digest: &str| {
-            let bytes: Option<Vec<u8>> = (0..32).map(|at| byte(at, digest)).collect();
-            bytes.filter(|_| digest.len() == 64).and_then(|bytes| bytes.try_into().ok())
+            data_encoding::HEXLOWER_PERMISSIVE.decode(digest.as_bytes()).ok()?.try_into().ok()
         };
         let sha256 = digest.map(|digest| parse(digest).ok_or_else(wrong)).transpose()?;
         Ok(AtLeast { number, sha256 })

@@ -94,7 +94,7 @@ pub(crate) struct InitArguments {
     /// gs://bucket/prefix [default: from the agent's configuration]
     url: Option<OsString>,
     /// The same address as an option
-    #[arg(long, alias = "from", value_name = "URL", conflicts_with = "url")]
+    #[arg(long, value_name = "URL", conflicts_with = "url")]
     to: Option<OsString>,
     /// Create and print a recovery key; kept on paper, it opens the vault if all other keys are
     /// lost
@@ -271,7 +271,7 @@ pub(crate) struct PinArguments {
 fn parse_future_time(text: &str) -> anyhow::Result<Moment> {
     let moment = Moment::read(text, Timestamp::now(), &TimeZone::system(), Direction::Ahead)?;
     // A time of day may end in `p.m.`.
-    let is_ambiguous = duration::has_bare_m(text) && !text.contains(['.', ':']);
+    let is_ambiguous = duration::has_bare_m(text) && !text.contains(':') && !text.contains(".m");
     anyhow::ensure!(!is_ambiguous, DurationError::Ambiguous { read: text.to_owned() });
     Ok(moment)
 }

@@ -20,7 +20,7 @@
 #
 #   HOLDFAST_PEERS   the folder; default ${XDG_CACHE_HOME:-~/.cache}/holdfast/peers
 #
-# Needs Go 1.26 or later and its module proxy. A first build takes about seven minutes on two cores.
+# Needs Go 1.27 or later and its module proxy. A first build takes about seven minutes on two cores.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)

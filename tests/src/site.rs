@@ -10,7 +10,6 @@ use crate::pki::Pki;
 use crate::s3::S3;
 use base64::Engine;
 use serde_json::Value;
-use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Output;
@@ -178,15 +177,7 @@ impl Site {
     /// The command fails.
     pub async fn init(&self) -> String {
         let keys = text(&self.keys());
-        let mut line = vec!["vault", "init", &self.url, "--keys", &keys];
-        // `make upgrade` shares the vault with a release, which may have no packs.
-        let lacks_packs = |released: &OsString| {
-            let mut help = holdfast::command_of(released.as_ref(), &["vault", "init", "--help"]);
-            !holdfast_peers::run(&mut help).contains("--no-packs")
-        };
-        let released = std::env::var_os("HOLDFAST_RELEASED");
-        line.extend(released.filter(lacks_packs).map(|_| "--no-packs"));
-        self.succeed(&line).await.out
+        self.succeed(&["vault", "init", &self.url, "--keys", &keys]).await.out
     }
 
     /// Runs one backup round of the agent.

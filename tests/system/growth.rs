@@ -74,7 +74,7 @@ impl Operator<'_> {
     fn line(&self) -> Vec<String> {
         let pair = self.pki.client("root");
         let text = |path: &Path| path.display().to_string();
-        let mut line = vec!["grow".to_owned(), "--endpoint".to_owned(), self.first.clone()];
+        let mut line = vec!["grow".to_owned(), "--endpoints".to_owned(), self.first.clone()];
         line.extend(["--cacert".to_owned(), text(&self.pki.ca())]);
         line.extend(["--cert".to_owned(), text(&pair.cert), "--key".to_owned(), text(&pair.key)]);
         line.extend(["--wait".to_owned(), "2".to_owned()]);

@@ -4,8 +4,13 @@ use futures::future::join_all;
 use holdfast_tests::s3::{KINDS, S3};
 use holdfast_tests::site::{Provider, Site};
 
+fn init(site: &Site, flags: &[&str]) -> Vec<String> {
+    let line = site.on_vault(&[&["vault", "init"], flags].concat());
+    line.into_iter().filter(|word| word != "--from").collect()
+}
+
 async fn one_of_three_creates_the_vault(site: &Site) {
-    let line = site.on_vault(&["vault", "init", "--if-missing", "--name", "prod"]);
+    let line = init(site, &["--if-missing", "--name", "prod"]);
     let runs = join_all((0..3).map(|_| site.succeed(&line))).await;
     assert_eq!(runs.iter().filter(|run| run.out.contains("Created a vault")).count(), 1);
     let again = site.succeed(&line).await.out;
@@ -18,11 +23,11 @@ async fn one_of_three_creates_the_vault(site: &Site) {
 async fn if_missing_accepts_only_a_vault_that_the_keys_open() {
     let site = Site::on_disk();
     one_of_three_creates_the_vault(&site).await;
-    assert!(site.refuse(&site.on_vault(&["vault", "init"])).await.contains("exists already"));
-    let other_name = site.on_vault(&["vault", "init", "--if-missing", "--name", "edge"]);
+    assert!(site.refuse(&init(&site, &[])).await.contains("exists already"));
+    let other_name = init(&site, &["--if-missing", "--name", "edge"]);
     assert!(site.refuse(&other_name).await.contains("no cluster matches"));
     site.write_keys(&[Provider::Local("aesgcm", vec![("first", 0x22)])]);
-    let refusal = site.refuse(&site.on_vault(&["vault", "init", "--if-missing"])).await;
+    let refusal = site.refuse(&init(&site, &["--if-missing"])).await;
     assert!(refusal.contains("does not open"), "{refusal}");
 }
 

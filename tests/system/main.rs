@@ -5,8 +5,8 @@
 
 // Tests start in the order of their names. This one takes longest, so it must stay the first.
 mod agent_soak;
+mod backups;
 mod bundled;
-mod changes;
 mod checks;
 mod client;
 mod cluster;

@@ -257,7 +257,7 @@ fn flags_variables_and_configuration_have_their_precedence() {
     let site = Site::new();
     let node = configured_node(&site);
     node.succeed("holdfast vault init");
-    for line in ["holdfast snapshots", "holdfast vault prune --plan", "holdfast vault keys"] {
+    for line in ["holdfast snapshots", "holdfast vault prune --dry-run", "holdfast vault keys"] {
         node.succeed(line);
     }
     // Precedence: a flag, a variable, --config. The keys still come from the default file.

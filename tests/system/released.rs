@@ -201,6 +201,16 @@ async fn a_released_vault_and_state_go_on_with_a_revision_log() {
     succeed(&["drill", "--config", &config]);
 }
 
+#[test]
+fn documented_metrics_keep_their_names_and_labels() {
+    let reference = holdfast_agent::report::metrics::reference();
+    let names = text("agent-metric-names.txt");
+    assert!(names.lines().count() > 50, "{names}");
+    for name in names.lines() {
+        assert!(reference.contains(&format!("- `{name}`: ")), "{name}");
+    }
+}
+
 #[tokio::test]
 async fn released_metrics_still_exist() {
     let old = ReleasedState::unpack().await;
@@ -208,7 +218,11 @@ async fn released_metrics_still_exist() {
     let config = old.config("failing.yaml", &address);
     let agent = command(&["agent", "--config", &config]).stderr(Stdio::null()).spawn().unwrap();
     let _agent = Running(agent);
-    let then = samples(&text("agent-metrics.txt"));
+    // No backup has that step, which the manual never named.
+    let then = text("agent-metrics.txt").replace("\"changes\"", "\"stream\"");
+    // It is recorded in OpenMetrics, whose types leave out the end of these names.
+    let then = then.replace(" counter\n", "_total counter\n").replace(" info\n", "_info gauge\n");
+    let then = samples(&then);
     assert!(then.len() > 40, "{} samples", then.len());
     let lacking = |page: &str, then: &[Sample]| -> Vec<Sample> {
         let now = samples(page);
@@ -254,8 +268,7 @@ fn page(address: &str, path: &str) -> Option<String> {
 fn page_of(address: &str, path: &str) -> Option<(u16, String)> {
     let mut stream = TcpStream::connect(address).ok()?;
     stream.set_read_timeout(Some(DEADLINE)).ok()?;
-    let accept = "Accept: application/openmetrics-text; version=1.0.0";
-    let head = format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n{accept}\r\n\r\n");
+    let head = format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n");
     stream.write_all(head.as_bytes()).ok()?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).ok()?;

@@ -137,7 +137,7 @@ async fn printed_start_command_works_over_tls() {
         // The printed command is for other machines; it must also work with the flags for this one.
         let (root, name) = (pki.client("root"), "cp2=https://127.0.0.1:1");
         let (cert, key) = (text(&root.cert), text(&root.key));
-        let grow = ["grow", "--endpoint", &client_url, "--cacert", &ca, "--cert", &cert];
+        let grow = ["grow", "--endpoints", &client_url, "--cacert", &ca, "--cert", &cert];
         let grow = [&grow[..], &["--key", &key, "--add", name, "--dry-run"]].concat();
         let output = site.succeed(&grow).await.out;
         let flags =
@@ -166,7 +166,7 @@ async fn separate_wal_directory_is_restored_with_its_member() {
     let to = data.display().to_string();
     let line = ["restore", "--name", "default", "--peer-url", "http://127.0.0.1:2380"];
     let line = [&line[..], &["--data-dir", &to, "--target", "3.6", "--bump", "none"]].concat();
-    let plan = site.refuse(&site.on_vault(&[&line[..], &["--plan-only"]].concat())).await;
+    let plan = site.refuse(&site.on_vault(&[&line[..], &["--dry-run"]].concat())).await;
     assert!(plan.contains("Give etcd's --wal-dir"), "{plan}");
     let log = log.display().to_string();
     site.succeed(&site.on_vault(&[&line[..], &["--wal-dir", &log]].concat())).await;

@@ -78,7 +78,7 @@ async fn a_backup_that_goes_further_is_named_and_the_result_is_written() {
     let mut member = Member::start().await;
     member.expect("ctl ENDPOINTS put color green", 0, "OK");
     member.etcd.stop().await;
-    crate::changes::copy_folder(member.etcd.data_dir(), &member.folder.path().join("old"));
+    crate::backups::copy_folder(member.etcd.data_dir(), &member.folder.path().join("old"));
     member.etcd.boot().await;
     member.expect("ctl ENDPOINTS put color red", 0, "OK");
     member.expect("ctl ENDPOINTS snapshot save later.db", 0, "");

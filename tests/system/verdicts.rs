@@ -43,7 +43,7 @@ async fn prune_keeps_a_good_snapshot_instead_of_a_broken_one() {
     }
     // Before the drill, the newer, broken snapshot replaces the older one.
     let prune = site.on_vault(&["vault", "prune", "--keep-last", "1"]);
-    let plan = [&prune[..], &["--plan-only".to_owned()]].concat();
+    let plan = [&prune[..], &["--dry-run".to_owned()]].concat();
     let planned = site.succeed(&plan).await.out;
     assert!(planned.contains("forget") && !planned.contains("Broken, so not counted"), "{planned}");
 

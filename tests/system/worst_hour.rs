@@ -126,16 +126,14 @@ async fn a_password_file_from_windows_works_or_is_named_as_the_cause() {
     let grow = [&grow[..], &["--user", "root", "--password-file", &file]].concat();
     let marked = format!("\u{feff}{}\r\n", seed::ROOT.1);
     let utf16 = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes));
-    std::fs::write(&file, &utf16).unwrap();
-    site.succeed(&grow).await;
-    for (saved, cause) in [
-        (marked.as_bytes(), "byte-order mark"),
-        (&utf16[2..], "zero bytes"),
-        (b"caf\xe9\n", "Latin-1"),
-    ] {
+    for saved in [&utf16, marked.as_bytes()] {
+        std::fs::write(&file, saved).unwrap();
+        site.succeed(&grow).await;
+    }
+    for saved in [&utf16[2..], b"caf\xe9\n"] {
         std::fs::write(&file, saved).unwrap();
         let output = site.run(&grow).await;
-        assert!(!output.succeeded && output.err.contains(cause), "{}", output.err);
+        assert!(!output.succeeded && output.err.contains("as UTF-8"), "{}", output.err);
     }
 }
 

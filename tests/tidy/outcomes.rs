@@ -1,6 +1,4 @@
 //! Only the outcome of a command prints its warnings and chooses its exit code.
-//!
-//! Clippy keeps `ExitCode` in `main`.
 
 use crate::none;
 use crate::source::{Source, sources};
@@ -38,6 +36,14 @@ fn a_warning_is_a_caveat() {
 fn a_failed_write_cannot_panic() {
     let is_product = |source: &Source| source.name.split('/').any(|part| part == "src");
     none("write through `cli::output`", &lines_with(&["println!(", "print!("], is_product));
+}
+
+#[test]
+fn only_main_has_an_exit_code() {
+    let applies =
+        |source: &Source| source.name != "src/main.rs" && !source.name.starts_with("tests/");
+    let words = ["process::exitcode", "exitcode::", " exitcode,", " exitcode}"];
+    none("the outcome of a command gives its exit code", &lines_with(&words, applies));
 }
 
 #[test]

@@ -203,7 +203,6 @@ impl ChainError {
     }
 
     /// Whether the store has an object but does not return it; see [`StoreError::is_unavailable`].
-    #[doc(hidden)]
     pub fn is_unavailable(&self) -> bool {
         matches!(
             self,
@@ -213,7 +212,6 @@ impl ChainError {
     }
 
     /// Whether a reader must do without an object. Who deletes asks [`ChainError::is_loss`].
-    #[doc(hidden)]
     pub fn is_lost_or_unavailable(&self) -> bool {
         self.is_loss() || self.is_unavailable()
     }

@@ -3,13 +3,10 @@
 
 pub(crate) mod agent_policy;
 pub mod agents;
-#[doc(hidden)]
 pub mod care;
 pub mod files;
 pub mod log;
-#[doc(hidden)]
 pub mod nodes;
-#[doc(hidden)]
 pub mod readable;
 pub mod reports;
 pub mod restorable;

@@ -36,46 +36,51 @@ mod stream;
 mod varint;
 
 pub(crate) use background_hash::BackgroundHash;
-pub use bitmap::{BitmapError, all_alive, encode_live, parse_live};
-pub use body::{
-    OpenedBody, SealedBody, check_body, check_reference, live_of, open_body, open_spill, seal_body,
-};
-pub use bucket::{Bucket, BucketEntry, SPILL_BYTES, SpillWriter, bucket_entry_bytes, read_bucket};
-pub use clear::{ClearError, MAX_CLEAR_BYTES, decode_root, decode_wrap, encode_root, encode_wrap};
-pub use commit::{
-    CATALOGUE_LIMIT, MAX_COMMIT_BYTES, OpenedCommit, check_commit, check_entries, open_commit,
-    seal_commit,
-};
+pub use bitmap::BitmapError;
+pub(crate) use bitmap::encode_live;
+pub(crate) use body::check_reference;
+pub use body::{OpenedBody, SealedBody, live_of, open_body, open_spill, seal_body};
+pub use bucket::{Bucket, BucketEntry, SpillWriter, read_bucket};
+pub(crate) use bucket::{SPILL_BYTES, bucket_entry_bytes};
+pub(crate) use clear::MAX_CLEAR_BYTES;
+pub use clear::{ClearError, decode_root, decode_wrap, encode_root, encode_wrap};
+pub(crate) use commit::{MAX_COMMIT_BYTES, seal_commit};
+pub use commit::{OpenedCommit, check_commit, check_entries, open_commit};
 pub use entropy::{Entropy, SeededEntropy, SystemEntropy};
-pub use envelope::{
-    Compression, FinishedObject, NewObject, ObjectContext, ObjectWriter, seal_message,
-};
+pub(crate) use envelope::seal_message;
+pub use envelope::{Compression, FinishedObject, NewObject, ObjectContext, ObjectWriter};
 pub use error::{FormatError, ObjectName, Part};
-pub use files::{MAX_FILES, MAX_FILES_BYTES, check_files, is_plain_path, open_files, seal_files};
-pub use frame::{Bound, Codec, FrameBuffer, FrameClass, FrameEntry, FrameOpener, MAX_FRAME_BYTES};
+pub(crate) use files::seal_files;
+pub use files::{MAX_FILES, MAX_FILES_BYTES, check_files, is_plain_path, open_files};
+pub(crate) use frame::MAX_FRAME_BYTES;
+pub use frame::{Bound, Codec, FrameBuffer, FrameClass, FrameEntry, FrameOpener};
 pub use header::{FORMAT, HEADER_BYTES, Header};
 pub use ids::{
     ClusterId, HoldId, LineageId, ObjectId, ReportId, SeedId, StoreId, VaultId, WrapId, WriterId,
     hex,
 };
-pub use key_index::{BLOCK_OBJECTS, ChangedKeys, block_bit};
+pub use key_index::ChangedKeys;
+pub(crate) use key_index::{BLOCK_OBJECTS, block_bit};
 pub(crate) use log::Verified;
-pub use log::{LogRecords, MAX_LOG_BYTES, OpenedLog, open_log, seal_log};
-pub use names::{
-    ROOT_NAME, cluster_prefix, commit_name, commit_prefix, hint_name, object_name,
-    parse_commit_name, status_name, wrap_folders, wrap_names,
+pub(crate) use log::seal_log;
+pub use log::{LogRecords, MAX_LOG_BYTES, OpenedLog, open_log};
+pub use names::{ROOT_NAME, object_name};
+pub(crate) use names::{
+    cluster_prefix, commit_name, hint_name, parse_commit_name, status_name, wrap_folders,
+    wrap_names,
 };
+pub(crate) use open::IndexSlice;
 pub use open::{
-    Expected, IndexSlice, OpenedObject, TRAILER_BYTES, Trailer, has_sound_trailer, open_message,
-    open_object,
+    Expected, OpenedObject, TRAILER_BYTES, Trailer, has_sound_trailer, open_message, open_object,
 };
 pub(crate) use pack::describe_pack;
-pub use pack::{OpenedPack, PackBuilder, PackedKey, PackedRecord, open_pack, open_pack_index};
+pub use pack::{OpenedPack, PackedKey, PackedRecord, open_pack};
+pub(crate) use pack::{PackBuilder, open_pack_index};
 pub use padding::padme;
 pub use record::{FrameRecords, LiveHash, OwnedRecord, Record, RecordError, TagKey};
 
+pub use seal::DigestKey;
 pub(crate) use seal::sha256;
-pub use seal::{DIGEST_KEY_BYTES, DigestKey};
 pub use segment::{
     Compressor, IndexRecord, SegmentFrame, SegmentIndex, SegmentSettings, SegmentWriter,
 };

@@ -40,11 +40,8 @@ mod open;
 pub mod store;
 
 pub use chain::access;
-#[doc(hidden)]
 pub use data::care;
-#[doc(hidden)]
 pub use data::nodes;
-#[doc(hidden)]
 pub use data::readable;
 pub use data::{agents, files, log, reports, restorable, snapshot, status, vault};
 pub use format::keys;

@@ -21,6 +21,7 @@ pub mod doctor;
 mod environment;
 mod error;
 mod error_response;
+#[cfg(feature = "faults")]
 pub mod faults;
 mod google;
 mod http;
@@ -46,10 +47,8 @@ mod upload;
 mod versions;
 
 pub use address::{Address, PathContext, Service};
-#[doc(hidden)]
 pub use budget::MemoryBudget;
 pub use connection::Settings;
-#[doc(hidden)]
 pub use damage::{Condition, Damage};
 pub(crate) use deletions::Deletions;
 pub use environment::Environment;
@@ -61,7 +60,6 @@ pub(crate) use reserve::with_reserve;
 pub(crate) use small_objects::Fetch;
 pub use temporary::TEMPORARY_RESERVE_BYTES;
 pub(crate) use unfinished::ABANDONED_MS;
-pub use unfinished::UnfinishedUpload;
 pub use upload::{PART_BYTES, Upload};
 pub use versions::ObjectVersion;
 
@@ -469,7 +467,7 @@ impl Store {
             .try_filter(move |meta| std::future::ready(Some(&meta.location) > skipped.as_ref()))
             .map(move |item| match item {
                 Ok(meta) => Ok(info(below(&root, &meta.location), &meta)),
-                Err(error) => Err(classify(&prefix, &error)),
+                Err(error) => Err(classify(&prefix, &error).of_listing()),
             })
             .boxed()
     }
@@ -529,7 +527,7 @@ impl Store {
     /// The first `most` objects whose names are above `start_after` and at most `last`, sorted. A
     /// store that lists in order is read no further than that.
     #[crate::boxed]
-    pub async fn list_between(
+    pub(crate) async fn list_between(
         &self,
         prefix: &str,
         (start_after, last): (&str, &str),
@@ -573,7 +571,8 @@ impl Store {
             return self.past_folders(past, prefix).await;
         }
         let (path, objects) = (self.path(prefix), self.objects());
-        let answer = self.retry(prefix, || objects.list_with_delimiter(Some(&path))).await?;
+        let answer = self.retry(prefix, || objects.list_with_delimiter(Some(&path))).await;
+        let answer = answer.map_err(StoreError::of_listing)?;
         let mut names: Vec<String> = answer
             .common_prefixes
             .iter()

@@ -29,7 +29,7 @@ fn first(
     move |request| {
         let decrement = |left: usize| left.checked_sub(1);
         let refuses = which(request)
-            && left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement).is_ok();
+            && left.try_update(Ordering::SeqCst, Ordering::SeqCst, decrement).is_ok();
         refusal(status, code).filter(|_| refuses)
     }
 }
@@ -145,6 +145,16 @@ async fn store_errors_name_the_cause_and_a_remedy() {
             assert!(!message.contains("http://") && !message.contains("hidden"), "{message}");
             assert!(!error.is_temporary() && !error.is_not_found(), "{error:?}");
         }
+    }
+}
+
+#[tokio::test]
+async fn a_listing_that_gets_404_shows_no_loss() {
+    let server = Scripted::start(|_| Some((404, "no such route".to_owned())));
+    let store = server.store();
+    for error in [store.list_all("c", 9).await.unwrap_err(), store.folders("c").await.unwrap_err()]
+    {
+        assert!(!error.is_not_found() && !error.is_loss(), "{error}");
     }
 }
 

@@ -2,7 +2,7 @@
 //! Both must give the same records, the same digest and the same findings.
 
 use crate::support::{Etcd, Hook, Plain, hook, options, over, read_inline};
-use hmac::{Hmac, KeyInit, Mac};
+use holdfast_vault::format::ObjectId;
 use holdfast_vault::proto::Facts;
 use holdfast_vault::snapshot::{
     Differences, Finding, LiveTotals, Outcome, SnapshotError, SnapshotOptions, Source,
@@ -12,25 +12,13 @@ use holdfast_vault::vault::Vault;
 use object_store::ObjectStoreExt;
 use object_store::memory::InMemory;
 use sha2::{Digest, Sha256};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 type Rev = (i64, i64);
 /// What the source sends for a revision: a record with its key and whether it is superseded; `None`
 /// if the record is gone.
 type Sent = (Rev, Option<(Vec<u8>, Plain, bool)>);
-
-/// The digest as the protocol defines it, implemented independently: the first four bytes of an
-/// HMAC-SHA-256.
-fn digest(key: &[u8; 32], record: &Plain) -> u32 {
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).unwrap();
-    mac.update(&record.rev.0.to_le_bytes());
-    mac.update(&record.rev.1.to_le_bytes());
-    mac.update(&[u8::from(record.tombstone)]);
-    mac.update(&record.value);
-    let full = mac.finalize().into_bytes();
-    u32::from_le_bytes([full[0], full[1], full[2], full[3]])
-}
 
 fn totals(records: &[Plain]) -> LiveTotals {
     let mut sha256 = Sha256::new();
@@ -101,33 +89,22 @@ impl Source for DifferenceSource {
     }
 }
 
-/// The differences that `etcd` sends to a vault that names its records.
-async fn difference_source(vault: &Vault, etcd: &Etcd) -> DifferenceSource {
-    let mut naming = vault.naming(&BTreeSet::new()).await.unwrap().unwrap();
-    let number = naming.number();
-    let (mut names, mut keys, mut last) = (BTreeMap::new(), Vec::new(), (0, -1));
-    loop {
-        let batch = naming.next(7).await.unwrap();
-        keys.extend(naming.fresh_keys());
-        for name in &batch {
-            assert!(name.rev > last, "names ascend");
-            last = name.rev;
-            names.insert(name.rev, (name.key, name.digest));
-        }
-        if batch.len() < 7 {
-            break;
-        }
-    }
-    let mut sent: BTreeMap<Rev, Option<(Vec<u8>, Plain, bool)>> = BTreeMap::new();
+/// The differences between the newest snapshot and `etcd`, as the revision log gives them.
+async fn difference_source(vault: &mut Vault, etcd: &Etcd) -> DifferenceSource {
+    let number = newest(vault);
+    let (records, _) = read_inline(vault, number).await.unwrap();
+    let mut stored = BTreeMap::from_iter(records.into_iter().map(|record| (record.rev, record)));
+    let mut sent = BTreeMap::new();
     for (key, record, superseded) in etcd.alive() {
-        let named = names.remove(&record.rev);
-        if named.is_none_or(|(key, known)| digest(&keys[key as usize], &record) != known) {
+        if stored.remove(&record.rev).as_ref() != Some(&record) {
             sent.insert(record.rev, Some((key, record, superseded)));
         }
     }
-    sent.extend(names.into_keys().map(|rev| (rev, None)));
-    let totals = totals(&etcd.plain());
-    let differences = Differences { number, named: Arc::new(naming.finish()), totals };
+    sent.extend(stored.into_keys().map(|rev| (rev, None)));
+    let base = vault.reader(number).await.unwrap();
+    let objects = base.body().segments.iter().filter_map(|segment| segment.object.as_ref());
+    let named = objects.map(|object| ObjectId::from_bytes(&object.object_id).unwrap()).collect();
+    let differences = Differences { number, named: Arc::new(named), totals: totals(&etcd.plain()) };
     let sent = sent.into_iter().collect();
     DifferenceSource { all: etcd.source(), differences, sent, next: 0, hook: None }
 }
@@ -146,13 +123,9 @@ async fn take(vault: &mut Vault, source: Box<dyn Source>) -> Result<Summary, Sna
 }
 
 /// Takes a snapshot from differences; also returns how many were sent.
-async fn take_differences(
-    vault: &mut Vault,
-    etcd: &Etcd,
-) -> Result<(Summary, usize), SnapshotError> {
+async fn take_differences(vault: &mut Vault, etcd: &Etcd) -> Result<Summary, SnapshotError> {
     let source = difference_source(vault, etcd).await;
-    let sent = source.sent.len();
-    Ok((take(vault, Box::new(source)).await?, sent))
+    take(vault, Box::new(source)).await
 }
 
 async fn assert_holds(vault: &mut Vault, number: u64, etcd: &Etcd) {
@@ -189,50 +162,13 @@ async fn snapshots_from_differences_equal_snapshots_from_all_records() {
             let writes = etcd.random(40);
             work(&mut etcd, writes);
             let whole = take(&mut all, etcd.source()).await.unwrap();
-            let (part, _) = take_differences(&mut few, &etcd).await.unwrap();
+            let part = take_differences(&mut few, &etcd).await.unwrap();
             assert!(part.findings.is_empty() && whole.findings.is_empty());
             assert_eq!(part.counts, whole.counts, "the comparison has the same counts");
             assert_eq!(part.entry.record_count, whole.entry.record_count);
             assert_holds(&mut few, part.number, &etcd).await;
         }
     }
-}
-
-#[tokio::test]
-async fn a_source_of_differences_sends_little_more_than_new_records() {
-    let (mut vault, _) = vault(1).await;
-    let mut etcd = Etcd::filled(400, 100);
-    take(&mut vault, etcd.source()).await.unwrap();
-    // Small segments are copied forward in some rounds, and then all of their records are sent. So
-    // the smallest of four rounds counts.
-    let mut least = usize::MAX;
-    for _ in 0..4 {
-        etcd.put_keys(5, 100);
-        let (summary, sent) = take_differences(&mut vault, &etcd).await.unwrap();
-        least = least.min(sent);
-        assert_holds(&mut vault, summary.number, &etcd).await;
-    }
-    assert!((5..=10).contains(&least), "{least} of {} were sent", etcd.records.len());
-}
-
-/// Records of segments that are due to be copied forward must not be named, or segments would never
-/// be merged.
-#[tokio::test]
-async fn small_segments_are_merged_in_rounds_of_differences_too() {
-    let (mut vault, _) = vault(7).await;
-    let mut etcd = Etcd::filled(400, 100);
-    take(&mut vault, etcd.source()).await.unwrap();
-    let (mut copied, mut most) = (0, 0);
-    for _ in 0..30 {
-        etcd.put_keys(3, 100);
-        let (summary, _) = take_differences(&mut vault, &etcd).await.unwrap();
-        copied += u64::from(summary.copied_bytes > 0);
-        most = most.max(summary.segments);
-    }
-    assert!((1..15).contains(&copied), "{copied} of 30 rounds copied forward");
-    assert!(most < 30, "{most} segments");
-    let latest = newest(&vault);
-    assert_holds(&mut vault, latest, &etcd).await;
 }
 
 fn newest(vault: &Vault) -> u64 {
@@ -249,14 +185,14 @@ async fn changed_and_missing_old_records_are_found_from_differences() {
     bad.records[20].1.value[30] ^= 1;
     bad.records.remove(40);
     bad.raft_index += 1;
-    let (summary, _) = take_differences(&mut vault, &bad).await.unwrap();
+    let summary = take_differences(&mut vault, &bad).await.unwrap();
     assert_eq!(summary.findings, [Finding::Changed((21, 0)), Finding::Vanished((41, 0))]);
     assert!(summary.entry.contested && summary.number > good.number);
     let (records, verified) = read_inline(&mut vault, summary.number).await.unwrap();
     assert_eq!(records, etcd.plain(), "the previous versions are kept");
     assert!(!verified.digest_compared);
     etcd.raft_index += 9;
-    let (healed, _) = take_differences(&mut vault, &etcd).await.unwrap();
+    let healed = take(&mut vault, etcd.source()).await.unwrap();
     assert!(healed.findings.is_empty());
     assert_holds(&mut vault, healed.number, &etcd).await;
 }
@@ -267,7 +203,7 @@ async fn differences_from_another_snapshot_are_refused() {
     let mut etcd = Etcd::filled(20, 100);
     take(&mut vault, etcd.source()).await.unwrap();
     etcd.put("new", 10);
-    let mut stale = difference_source(&vault, &etcd).await;
+    let mut stale = difference_source(&mut vault, &etcd).await;
     take(&mut vault, etcd.source()).await.unwrap();
     etcd.put("newer", 10);
     stale.all = etcd.source();
@@ -275,12 +211,12 @@ async fn differences_from_another_snapshot_are_refused() {
     let error = take(&mut vault, Box::new(stale)).await.unwrap_err();
     assert!(matches!(error, SnapshotError::Unfit { .. }), "{error}");
     // A source that leaves out a record which it should send.
-    let mut source = difference_source(&vault, &etcd).await;
+    let mut source = difference_source(&mut vault, &etcd).await;
     source.sent.pop().unwrap();
     let error = take(&mut vault, Box::new(source)).await.unwrap_err();
     assert!(matches!(error, SnapshotError::Unfit { .. }), "{error}");
     // A source that reports a record as gone which was not named to it.
-    let mut source = difference_source(&vault, &etcd).await;
+    let mut source = difference_source(&mut vault, &etcd).await;
     source.sent.push(((etcd.revision + 5, 0), None));
     let error = take(&mut vault, Box::new(source)).await.unwrap_err();
     assert!(matches!(error, SnapshotError::NotNamed(_)), "{error}");
@@ -290,24 +226,10 @@ async fn differences_from_another_snapshot_are_refused() {
     etcd.put("k0", 10);
     etcd.compact(etcd.revision);
     take_differences(&mut vault, &etcd).await.unwrap();
-    let mut source = difference_source(&vault, &etcd).await;
+    let mut source = difference_source(&mut vault, &etcd).await;
     source.sent.insert(0, ((1, 0), None));
     let error = take(&mut vault, Box::new(source)).await.unwrap_err();
     assert!(matches!(error, SnapshotError::NotNamed(ref it) if it.0 == (1, 0)), "{error}");
-}
-
-#[tokio::test]
-async fn records_of_a_lost_segment_are_sent_in_full() {
-    let (mut vault, store) = vault(4).await;
-    let mut etcd = Etcd::filled(200, 100);
-    let first = take(&mut vault, etcd.source()).await.unwrap();
-    let largest = first.uploaded.iter().max_by_key(|object| object.size_bytes).unwrap();
-    store.delete(&object_store::path::Path::from(largest.name.as_str())).await.unwrap();
-    etcd.put("new", 10);
-    let (summary, sent) = take_differences(&mut vault, &etcd).await.unwrap();
-    assert!(matches!(summary.findings[..], [Finding::Lost(_)]), "{:?}", summary.findings);
-    assert!(sent > 1);
-    assert_holds(&mut vault, summary.number, &etcd).await;
 }
 
 /// Another writer that takes a snapshot of `etcd` after the records were compared.
@@ -328,18 +250,18 @@ async fn differences_are_not_used_again_after_another_writer_commits() {
     let behind = etcd.clone();
     etcd.put("newer", 10);
     // The other writer's snapshot is older, so this one is still needed, but from new differences.
-    let mut source = difference_source(&vault, &etcd).await;
+    let mut source = difference_source(&mut vault, &etcd).await;
     source.hook = Some(other_writer(77, &store, &behind));
     let error = take(&mut vault, Box::new(source)).await.unwrap_err();
     assert!(matches!(error, SnapshotError::Unfit { .. }), "{error}");
     assert_eq!(vault.snapshots().len(), 2, "the first one and the other writer's");
     let latest = newest(&vault);
     assert_holds(&mut vault, latest, &behind).await;
-    let (summary, _) = take_differences(&mut vault, &etcd).await.unwrap();
+    let summary = take_differences(&mut vault, &etcd).await.unwrap();
     assert_holds(&mut vault, summary.number, &etcd).await;
     // The other writer's snapshot is as new, so nothing is left to do.
     etcd.put("newest", 10);
-    let mut source = difference_source(&vault, &etcd).await;
+    let mut source = difference_source(&mut vault, &etcd).await;
     source.hook = Some(other_writer(78, &store, &etcd));
     let taking = SnapshotOptions { inline: true, ..SnapshotOptions::default() };
     let outcome = vault.snapshot(Box::new(source), &taking).await.unwrap();
@@ -348,12 +270,12 @@ async fn differences_are_not_used_again_after_another_writer_commits() {
 }
 
 #[tokio::test]
-async fn a_segment_lost_after_naming_makes_the_round_read_everything() {
+async fn a_lost_segment_makes_the_round_read_everything() {
     let (mut vault, store) = vault(6).await;
     let mut etcd = Etcd::filled(200, 100);
     let first = take(&mut vault, etcd.source()).await.unwrap();
     etcd.put("new", 10);
-    let source = difference_source(&vault, &etcd).await;
+    let source = difference_source(&mut vault, &etcd).await;
     let largest = first.uploaded.iter().max_by_key(|object| object.size_bytes).unwrap();
     store.delete(&object_store::path::Path::from(largest.name.as_str())).await.unwrap();
     let error = take(&mut vault, Box::new(source)).await.unwrap_err();

@@ -21,8 +21,7 @@ async fn vault() -> (Vault, Arc<ManualClock>) {
 }
 
 pub(crate) fn keeping(id: u64, last: u32) -> Node {
-    let mut node = Node::default();
-    node.id = id;
+    let mut node = Node { id, ..Node::default() };
     node.settings.retention = Some(RetentionPolicy { last, ..RetentionPolicy::default() });
     node
 }

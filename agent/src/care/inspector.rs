@@ -101,8 +101,8 @@ impl Inspector {
         let client = client.map_err(|error| Unexamined::Unreachable(error.to_string()))?;
         let status = client.any().status().await.map_err(|error| Unexamined::of(&error))?;
         let listed = Roster::ask(client.any(), false).await;
-        self.client =
-            Some(client.clone()).filter(|_| !listed.as_ref().is_err_and(ClientError::is_temporary));
+        let is_lost = listed.as_ref().is_err_and(ClientError::is_temporary);
+        self.client = (!is_lost).then(|| client.clone());
         Ok((client, status, listed.map_err(|error| Unexamined::of(&error))?))
     }
 

@@ -138,6 +138,8 @@ impl Config {
             &mut self.vault.encryption_config,
             &mut self.spool.directory,
             &mut self.run.root_password_file,
+            &mut self.run.server_binary,
+            &mut self.care.data_dir,
         ];
         let mut paths: Vec<&mut PathBuf> = optional.into_iter().flatten().collect();
         paths.push(&mut self.state_directory);

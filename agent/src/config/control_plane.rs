@@ -56,7 +56,7 @@ impl Config {
         root.map_or_else(Disk::own, |root| Disk { root })
     }
     /// What to store of this node, with the secrets that must stay out as they are now.
-    pub fn wanted_files(&self) -> Option<Wanted> {
+    pub(crate) fn wanted_files(&self) -> Option<Wanted> {
         let (section, etcd) = (self.control_plane.as_ref()?, &self.etcd);
         let plain = |paths: &[String]| Vec::from_iter(paths.iter().map(|path| resolve("/", path)));
         // An entry may name a file where the container has it.

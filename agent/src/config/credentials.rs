@@ -64,7 +64,7 @@ impl Credentials {
 
     /// The same source, free to name other servers.
     #[must_use]
-    pub fn with_new_servers(&self) -> Credentials {
+    pub(crate) fn with_new_servers(&self) -> Credentials {
         Credentials { in_force: Arc::default(), ..self.clone() }
     }
 
@@ -98,9 +98,7 @@ fn read(path: &Path) -> io::Result<Environment> {
     if bytes.len() > MAX_BYTES {
         return Err(io::Error::other("it is larger than 64 KiB"));
     }
-    let text = Zeroizing::new(
-        read_text(&bytes).map_err(|it| io::Error::other(it.to_string()))?.into_owned(),
-    );
+    let text = read_text(&bytes).map_err(|it| io::Error::other(it.to_string()))?;
     Ok(Environment::new(read_variables(&text), None))
 }
 

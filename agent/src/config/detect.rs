@@ -5,7 +5,7 @@ use holdfast_restore::control_plane::files::Files;
 use holdfast_restore::control_plane::layout::Layout;
 
 /// The name of the key file beside it.
-pub const KEY_FILE: &str = "encryption.yaml";
+pub(crate) const KEY_FILE: &str = "encryption.yaml";
 
 /// What a client of k0s's etcd needs. Of k0s, only etcd's data is backed up.
 const K0S_LOGIN: [&str; 3] = [

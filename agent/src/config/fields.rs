@@ -139,7 +139,7 @@ const ETCD: &[Field] = &[
         .about("Time limit for receiving a snapshot, at most 4h."),
     value("stallTimeout", time, "1m").by_default().about("The longest pause within a snapshot."),
     value("wholeReading", time, "1d").by_default().about(
-        "How often a backup reads the whole database, instead of only its changes. `0s` means \
+        "How often a backup reads the whole database, instead of the revision log. `0s` means \
          always.",
     ),
     value("hashTimeout", time, "10m")

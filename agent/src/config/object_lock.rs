@@ -78,7 +78,7 @@ impl Config {
     }
 
     /// How objects are locked, if they are.
-    pub fn lock_policy(&self) -> Option<LockPolicy> {
+    pub(crate) fn lock_policy(&self) -> Option<LockPolicy> {
         self.vault.object_lock.as_ref().map(|lock| LockPolicy {
             period_ms: millis(lock.period),
             mode: lock.mode,

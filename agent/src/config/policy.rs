@@ -17,11 +17,7 @@ impl Config {
         settings.has_log = self.revision_log.is_some();
         settings.window = self.revision_log.filter(|_| !self.inherits_window).map(|log| log.window);
         settings.replicas = replicas.iter().map(ToString::to_string).collect();
-        let mut node = Node::default();
-        node.id = id;
-        node.host = machine::host();
-        node.state_directory = self.state_directory.display().to_string();
-        node.settings = settings;
-        node
+        let state_directory = self.state_directory.display().to_string();
+        Node { id, host: machine::host(), state_directory, settings, ..Node::default() }
     }
 }

@@ -17,6 +17,8 @@ pub struct RunConfig {
     pub max_age: Option<Duration>,
     /// The password with which authentication is switched on.
     pub root_password_file: Option<PathBuf>,
+    /// Upstream's etcd, instead of the bundled server.
+    pub server_binary: Option<PathBuf>,
     /// The data of a new installation.
     pub restore_from: Option<RestoreFrom>,
 }
@@ -49,11 +51,9 @@ pub struct RestoreFrom {
 /// `holdfast run` replaces its agent's endpoints by the one in this variable, if it has to.
 pub const RUN_ENDPOINT: &str = "HOLDFAST_RUN_ENDPOINT";
 /// In the data directory of `holdfast run`: what the member remembers, in JSON.
-#[doc(hidden)]
 pub const RUN_RECORD_FILE: &str = "holdfast-run.json";
 
 /// In the state directory: tells the member that a person has confirmed its start.
-#[doc(hidden)]
 pub const RUN_TAKE_OVER_FILE: &str = "take-over";
 
 /// Why the agent of `holdfast run` stores nothing.

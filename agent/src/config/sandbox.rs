@@ -21,7 +21,7 @@ pub fn unit() -> Option<String> {
 }
 
 /// What to do if `unit` must write to another folder.
-pub fn write_advice(unit: &str) -> String {
+pub(crate) fn write_advice(unit: &str) -> String {
     format!(
         "the unit {unit} may write only to the folders that it names: run `systemctl edit {unit}`, \
          add ReadWritePaths=FOLDER below [Service], and restart the unit"

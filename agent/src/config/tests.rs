@@ -140,7 +140,9 @@ fn refused(text: &str) -> String {
     let error = parse(text).unwrap_err();
     assert!(matches!(error, ConfigError::Syntax { .. }), "{error}");
     let message = error.to_string();
-    let words = INTERNALS.iter().find(|words| message.contains(**words));
+    // What is not YAML is refused in the parser's words.
+    let own = message.split("not valid YAML").next().unwrap();
+    let words = INTERNALS.iter().find(|words| own.contains(**words));
     assert_eq!(words, None, "{message}");
     let rest = message.strip_prefix("/etc/holdfast/agent.yaml:");
     rest.unwrap_or_else(|| panic!("{message}")).to_owned()
@@ -178,7 +180,7 @@ fn a_mistake_is_reported_with_its_place_and_a_valid_value() {
         ("surprise: 1", "the fields are etcd, vault"),
         ("stateDirectory: twice", "twice"),
         (": [", ""),
-        ("drill: {schedule: @daily}", "needs quotes"),
+        ("drill: {schedule: @daily}", "quotes"),
         ("\tlisten: 127.0.0.1:1", "tab"),
         ("log:\n  level: \"info", "quote"),
     ] {
@@ -345,13 +347,12 @@ fn utf_8_and_utf_16_files_are_read_with_any_line_ends() {
 }
 
 #[test]
-fn care_is_read_beside_the_other_sections_and_as_strictly() {
-    let read =
-        |care: &str| Config::parse_with_added(format!("{SMALL}{care}").as_bytes(), "a".as_ref());
-    let (config, added) = read("care: {onNoSpace: off}\nlisten: :1\n").unwrap();
-    assert!(config.listen.is_some() && added.care.unwrap().on_no_space == Some(false));
-    let (config, added) = read("run: {serverBinary: etcd, installation: a}").unwrap();
-    assert!(config.run.installation.is_some() && added.server_binary == Some("etcd".into()));
+fn care_and_run_are_read_strictly() {
+    let read = |care: &str| Config::parse(format!("{SMALL}{care}").as_bytes(), "a".as_ref());
+    let config = read("care: {onNoSpace: off}\nlisten: :1\n").unwrap();
+    assert!(config.listen.is_some() && config.care.on_no_space == Some(false));
+    let config = read("run: {serverBinary: etcd, installation: a}").unwrap();
+    assert!(config.run.installation.is_some() && config.run.server_binary == Some("etcd".into()));
     assert!(read("run:\n").is_ok() && read("serverBinary: etcd").is_err());
     assert!(read("care: {onNospace: true}").unwrap_err().to_string().contains("onNoSpace"));
     assert!(read("care: {reclaim: often}").is_err() && read("care: {}\ncare: {}").is_err());

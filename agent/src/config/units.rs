@@ -53,7 +53,7 @@ impl Config {
     }
 
     /// Why nothing may be deleted by this configuration.
-    pub fn prune_obstacle(&self) -> Option<String> {
+    pub(crate) fn prune_obstacle(&self) -> Option<String> {
         let Ambiguous { field, reason } = self.ambiguous.first()?;
         Some(format!("nothing is pruned until {field} is corrected: {reason}"))
     }

@@ -44,8 +44,7 @@ pub(super) async fn watch(context: &Context, link: &LogLink, care: &CareConfig) 
 /// For a single backup, whose status would otherwise say nothing of etcd.
 #[holdfast_vault::boxed(?Send)]
 pub(super) async fn examine_once(context: &Context) {
-    let care = CareConfig::of(&context.config).unwrap_or_default();
-    Examiner::new(context, &care).examine(None).await;
+    Examiner::new(context, &context.config.care).examine(None).await;
 }
 
 #[holdfast_vault::boxed(?Send)]

@@ -7,7 +7,7 @@
 
 use super::preflight::{self, Finding};
 use super::reload::{self, Reload};
-use super::socket::{self, Answer, AskError, ENDING, Request, UNREADABLE};
+use super::socket::{self, Answer, AskError, ENDING, Request};
 use crate::config::{Config, sandbox};
 use crate::context::Context;
 use crate::report::hooks::{self, HookTest};
@@ -100,9 +100,6 @@ impl Check {
         let failed = |reason: &str| CheckError(reason.to_owned());
         let reason = match asking.await.map_err(|_| failed("it does not answer; see its log"))? {
             Ok(Answer::Checked(report)) => return Ok(report),
-            Ok(Answer::Refused(reason)) if reason.starts_with(UNREADABLE) => {
-                "the running agent is of an earlier release".to_owned()
-            }
             Ok(Answer::Refused(reason)) if reason != ENDING => reason,
             Ok(Answer::Refused(reason) | Answer::Failed(reason)) => return Err(failed(&reason)),
             Ok(Answer::Round(_) | Answer::FailedAs(..) | Answer::Noted | Answer::Member(_)) => {

@@ -29,7 +29,7 @@ pub trait Drill: Send + Sync {
 
 /// Restores into a sandbox and boots the configured server or, without one, the bundled server.
 #[derive(Clone)]
-pub struct SandboxDrill(pub ConnectKms);
+pub(crate) struct SandboxDrill(pub ConnectKms);
 
 impl DrillConfig {
     /// What its drills use for Kubernetes data.

@@ -27,7 +27,6 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use crate::daemon::cycle::{Ending, Job};
-use crate::report::metrics::JobLabel;
 use crate::report::state::StateError;
 use crate::snapshot::{RoundError, RoundReport};
 use crate::vaults::damage::{self, DamagedObject};
@@ -105,19 +104,19 @@ impl Worker {
     }
 
     /// A worker for a process that ends after one round: it keeps no stream in the spool.
-    pub fn for_one_round(context: Context, drill: Arc<dyn Drill>) -> Worker {
+    pub(crate) fn for_one_round(context: Context, drill: Arc<dyn Drill>) -> Worker {
         Worker { once: true, ..Worker::new(context, drill, Arc::default()) }
     }
 
     /// Runs a job.
     #[holdfast_vault::boxed(?Send)]
     pub async fn run(&mut self, job: Job) -> JobResult {
-        let label = JobLabel { job: job_label(job) };
+        let label = [job_label(job)];
         let directory = &self.context.config.state_directory;
         notes::take_notes(directory, |found| self.save_damage(found));
         // Checking for drills of others is quick and not worth a sample.
         if job != Job::DrillCheck {
-            self.context.metrics.running.get_or_create(&label).set(1);
+            self.context.metrics.running.with_label_values(&label).set(1);
         }
         let done = match job {
             Job::Round => self.round().await,
@@ -133,7 +132,7 @@ impl Worker {
         };
         match job {
             Job::DrillCheck => {}
-            _ => drop(self.context.metrics.running.get_or_create(&label).set(0)),
+            _ => self.context.metrics.running.with_label_values(&label).set(0),
         }
         if job == Job::Prune {
             self.record_prune(&done);
@@ -167,7 +166,7 @@ impl Worker {
     }
 
     /// Whether this process has opened the vault.
-    pub fn has_read_vault(&self) -> bool {
+    pub(crate) fn has_read_vault(&self) -> bool {
         self.vault.is_some()
     }
 

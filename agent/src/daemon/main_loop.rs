@@ -15,13 +15,12 @@ use crate::config::CareConfig;
 use crate::context::Context;
 use crate::daemon::background::Background;
 use crate::daemon::cycle::{Action, Cycle, Ending, Event, Job};
-use crate::daemon::socket::{self, Answer, Listener, Message, PendingRequest, Request};
+use crate::daemon::socket::{self, Answer, Listener, PendingRequest, Request};
 use crate::daemon::summary::RoundSummary;
 use crate::log::{LogLink, Place, Role};
 use crate::report::health::is_overdue;
 use crate::report::hooks::HookNotifier;
-use crate::report::http::{Form, Pages};
-use crate::report::metrics::care::CareMetrics;
+use crate::report::http::Pages;
 use crate::report::metrics::{Metrics, seconds};
 use crate::report::outage::{self, Part};
 use crate::report::shared::{Shared, StateGuard};
@@ -30,7 +29,6 @@ use futures::future::OptionFuture;
 use holdfast_policies::outcome::Failure;
 use holdfast_policies::schedule::Schedule;
 use jiff::{SignedDuration, Timestamp};
-use prometheus_client::registry::Registry;
 use sd_notify::NotifyState;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -113,7 +111,7 @@ enum Wakeup {
     Timer,
     /// `None`: the thread panicked.
     Job(Option<Ended>),
-    Request(PendingRequest<Message>),
+    Request(PendingRequest<Request>),
     Signal,
     Hangup,
     Examined(Box<Option<Accepted>>),
@@ -157,11 +155,9 @@ impl Daemon {
     }
 
     /// The content of the HTTP pages.
-    pub fn pages(&self, mut registry: Registry) -> AgentPages {
+    pub fn pages(&self) -> AgentPages {
         AgentPages {
-            care: CareMetrics::register(&mut registry),
             metrics: self.context.metrics.clone(),
-            registry,
             shared: self.context.shared.clone(),
             rounds: self.context.rounds(),
             last_run_ms: self.last_run_ms.clone(),
@@ -277,7 +273,7 @@ impl Daemon {
     async fn next_event(
         &mut self,
         signals: &mut Signals,
-        requests: &mut mpsc::Receiver<PendingRequest<Message>>,
+        requests: &mut mpsc::Receiver<PendingRequest<Request>>,
         watchdog: Option<Duration>,
     ) -> Event {
         if watchdog.is_some() {
@@ -326,12 +322,11 @@ impl Daemon {
         if is_ending { Event::Wake } else { Event::Terminate }
     }
 
-    fn handle_request(&mut self, request: PendingRequest<Message>) -> Event {
-        let PendingRequest { request: Message { request, is_for_reclaim, reads_kind }, answer } =
-            request;
+    fn handle_request(&mut self, request: PendingRequest<Request>) -> Event {
+        let PendingRequest { request, answer } = request;
         let ours = &self.context.config.vault.url;
         let (reply, event) = match request {
-            Request::Round { vault, take_over } if vault == *ours => {
+            Request::Round { vault, take_over, is_for_reclaim, reads_kind } if vault == *ours => {
                 let request = match (take_over, is_for_reclaim) {
                     (true, _) => RoundRequest::TakeOver,
                     (false, true) => RoundRequest::Reclaim,
@@ -569,15 +564,13 @@ fn start(job: Job, mut worker: Worker) -> Running {
 /// What the HTTP port shows of a running daemon.
 pub struct AgentPages {
     metrics: Metrics,
-    care: CareMetrics,
-    registry: Registry,
     shared: Arc<Shared>,
     rounds: Schedule,
     last_run_ms: Arc<AtomicI64>,
 }
 
 impl Pages for AgentPages {
-    fn metrics(&self, form: Form) -> Result<String, String> {
+    fn metrics(&self) -> Result<String, String> {
         let now = Timestamp::now();
         let current = self.shared.lock();
         let waiting = Timestamp::from_millisecond(current.state.waiting_since_ms);
@@ -588,13 +581,12 @@ impl Pages for AgentPages {
             self.metrics.show_cluster(&witness.cluster, &current.state.cluster_name);
         }
         let examined_ms = current.care.as_ref().map_or(0, |report| report.time_ms);
-        self.care.show(&current.care_findings().unwrap_or_default(), examined_ms);
+        self.metrics.care.show(&current.care_findings().unwrap_or_default(), examined_ms);
         drop(current);
         if has_failed || waiting.is_some_and(|since| is_overdue(since, &self.rounds, now)) {
             self.metrics.show_no_backup_yet();
         }
-        let page = self.metrics.page(&self.registry, form, now.as_millisecond());
-        page.map_err(|error| error.to_string())
+        self.metrics.page(now.as_millisecond()).map_err(|error| error.to_string())
     }
 
     fn health(&self) -> (bool, String) {

@@ -4,7 +4,7 @@
 //! removed. Every finding that is not a pass says what to do. Without `--connect` nothing is asked
 //! over a network. The disk is checked with the rights of the process that runs the checks.
 
-use crate::config::{CareConfig, Config, HooksConfig, Sealing};
+use crate::config::{Config, HooksConfig, Sealing};
 use crate::etcd::survey;
 use crate::etcd::v2::{self, V2Keys};
 use crate::report::state::AgentState;
@@ -117,8 +117,8 @@ pub fn on_this_machine(config: &Config) -> Vec<Finding> {
     findings.extend(against_state(config));
     let ambiguous = config.ambiguous.iter();
     findings.extend(ambiguous.map(|it| Finding::fail(it.field, &it.reason, "correct the unit")));
-    if let Ok(Some(server)) = config.server_binary() {
-        findings.push(program("run.serverBinary", &server, "install it, or remove the field"));
+    if let Some(server) = &config.run.server_binary {
+        findings.push(program("run.serverBinary", server, "install it, or remove the field"));
     }
     findings
 }
@@ -144,7 +144,7 @@ fn against_state(config: &Config) -> Vec<Finding> {
 
 /// Checks the paths that no other check opens.
 fn missing_paths(config: &Config) -> Vec<Finding> {
-    let data_dir = CareConfig::of(config).ok().and_then(|care| care.data_dir);
+    let data_dir = config.care.data_dir.clone();
     let (run, source) = (&config.run, config.run.restore_from.as_ref());
     let root = config.control_plane.as_ref().and_then(|it| it.root.as_ref());
     let source_keys = source.and_then(|it| it.encryption_config.as_ref());

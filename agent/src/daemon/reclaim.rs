@@ -1,7 +1,7 @@
 //! Runs `reclaim` by `care.reclaim` and `care.onNoSpace`. A failure is a finding of its own.
 
 use super::jobs::RoundRequest;
-use super::socket::{self, Answer, Message, SOCKET};
+use super::socket::{self, Answer, Request, SOCKET};
 use crate::care::reclaim::{Backup, Error, Reclaim};
 use crate::care::{Inspector, Pressure};
 use crate::config::CareConfig;
@@ -140,7 +140,7 @@ async fn run(
     let permit = outcome.permit()?;
     let round = async {
         let request = if is_appliance { RoundRequest::Reclaim } else { RoundRequest::Plain };
-        let message = Message::round(config.vault.url.clone(), request);
+        let message = Request::round(config.vault.url.clone(), request);
         match socket::ask_at(&config.state_directory, SOCKET, &message).await? {
             Answer::Round(summary) => Ok((*summary).into()),
             Answer::Failed(reason) | Answer::Refused(reason) => Err(reason.into()),

@@ -6,7 +6,7 @@
 
 use super::preflight::{self, Finding};
 use super::socket::Answer;
-use crate::config::{CareConfig, Config, ConfigError, sandbox};
+use crate::config::{Config, ConfigError, sandbox};
 use crate::context::Context;
 use crate::report::http;
 use crate::vaults;
@@ -37,7 +37,6 @@ pub trait Reload: Send + Sync {
 /// A configuration that has passed, and who waits for the result.
 pub struct Accepted {
     pub(super) config: Config,
-    pub(super) care: CareConfig,
     pub(super) client: Option<oneshot::Sender<Answer>>,
 }
 
@@ -48,7 +47,7 @@ pub(super) async fn examine(
     client: Option<oneshot::Sender<Answer>>,
 ) -> Option<Accepted> {
     match check(&context, &*reload).await {
-        Ok((config, care)) => Some(Accepted { config, care, client }),
+        Ok(config) => Some(Accepted { config, client }),
         Err(reason) => {
             refuse(client, sandbox::explain(reason));
             None
@@ -70,9 +69,8 @@ pub(super) fn read_again(old: &Config, reload: &dyn Reload) -> Result<Config, St
     Ok(new)
 }
 
-async fn check(context: &Context, reload: &dyn Reload) -> Result<(Config, CareConfig), String> {
+async fn check(context: &Context, reload: &dyn Reload) -> Result<Config, String> {
     let (old, new) = (&context.config, read_again(&context.config, reload)?);
-    let care = CareConfig::of(&new).map_err(|error| error.to_string())?;
     if new.state_directory != old.state_directory {
         return Err("another stateDirectory needs a restart".to_owned());
     }
@@ -94,5 +92,5 @@ async fn check(context: &Context, reload: &dyn Reload) -> Result<(Config, CareCo
     let opening = vaults::open(&new, &context.connect, witness.as_ref());
     let opened = tokio::time::timeout(STORE_LIMIT, opening).await;
     opened.map_err(|_| "the vault does not answer")?.map_err(|error| error.to_string())?;
-    Ok((new, care))
+    Ok(new)
 }

@@ -7,7 +7,7 @@ use crate::daemon::cycle::{Cycle, Ending, Job, Settings};
 use crate::daemon::drill::{Drill, SandboxDrill};
 use crate::daemon::main_loop::{Daemon, Signals};
 use crate::daemon::reload::{self, Accepted, Reload};
-use crate::daemon::socket::{self, Answer, AskError, Message};
+use crate::daemon::socket::{self, Answer, AskError, Request};
 use crate::etcd::survey;
 use crate::report::hooks;
 use crate::report::http::{self, ListenError};
@@ -141,15 +141,14 @@ pub async fn daemon(
     let hangup = signals(parts.reload.as_ref().map(|_| SignalKind::hangup()).as_slice())?;
     let mut signals = Signals { terminate, hangup };
     let lock = Arc::new(Lock::take(&config.state_directory)?);
-    let mut care = CareConfig::of(&config).map_err(io::Error::other)?;
     let mut config = config;
     let mut started = Started::with(&config, &parts, &lock).await?;
-    while let Some(Accepted { config: new, care: new_care, client }) =
-        started.run(&mut signals, care.clone()).await
+    while let Some(Accepted { config: new, client }) =
+        started.run(&mut signals, config.care.clone()).await
     {
         started = match Started::with(&new, &parts, &lock).await {
             Ok(started) => {
-                (config, care) = (new, new_care);
+                config = new;
                 parts.reload.iter().for_each(|reload| reload.apply(&config));
                 tracing::info!("The new configuration is in force.");
                 // The client may have disconnected.
@@ -175,7 +174,7 @@ struct Started {
 
 impl Started {
     async fn with(config: &Config, parts: &Parts, lock: &Arc<Lock>) -> Result<Started, AgentError> {
-        let (metrics, registry) = Metrics::new();
+        let metrics = Metrics::new();
         let (context, guard, state) = prepare(
             (config.clone(), Mode::Daemon),
             lock.clone(),
@@ -189,7 +188,7 @@ impl Started {
         if let Some(address) = config.listen {
             let listener = http::listen(address).await?;
             tracing::info!(%address, "Serving /metrics, /healthz and /livez.");
-            serving = Some(tokio::spawn(http::serve(listener, Arc::new(daemon.pages(registry)))));
+            serving = Some(tokio::spawn(http::serve(listener, Arc::new(daemon.pages()))));
         }
         let socket = socket::Listener::bind(&config.state_directory).inspect_err(|error| {
             tracing::warn!(
@@ -227,7 +226,6 @@ pub async fn once(
 ///
 /// # Errors
 /// As [`once`].
-#[doc(hidden)]
 pub async fn once_for_reclaim(
     config: Config,
     parts: Parts,
@@ -271,13 +269,13 @@ async fn run_once(
     mut terminate: mpsc::Receiver<()>,
     request: RoundRequest,
 ) -> Result<RunEnd, AgentError> {
-    let (metrics, _) = Metrics::new();
+    let metrics = Metrics::new();
     let (directory, vault) = (config.state_directory.clone(), config.vault.url.clone());
     wait_for_agent_of_member(&config).await?;
     let lock = match Lock::take(&directory) {
         Err(error @ StateError::Locked { .. }) => {
             tracing::info!("An agent already uses this state directory; asking it for a backup.");
-            let message = Message::round(vault, request);
+            let message = Request::round(vault, request);
             let asking = socket::ask_at(&directory, socket::SOCKET, &message);
             return tokio::select! {
                 answer = asking => end_of(answer, &directory, error).await,

@@ -39,13 +39,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const MOST_REQUESTS: usize = 64;
 const REQUEST_LIMIT_BYTES: u64 = 8 << 10;
 const ANSWER_LIMIT_BYTES: u64 = 4 << 20;
-/// How the refusal of an unknown request begins, also in earlier releases.
-pub(super) const UNREADABLE: &str = "this agent cannot read the request";
 /// The refusal of a request that the main loop has dropped.
 pub(super) const ENDING: &str = "it is stopping or reloading; try again";
 
 /// In the state directory: the socket of the member under `holdfast run`.
-#[doc(hidden)]
 pub const MEMBER_SOCKET: &str = "member.sock";
 
 /// A request.
@@ -59,6 +56,12 @@ pub enum Request {
         /// `--take-over`.
         #[serde(default, rename = "takeOver", skip_serializing_if = "std::ops::Not::not")]
         take_over: bool,
+        /// Whether `reclaim` waits for it.
+        #[serde(default, rename = "forReclaim", skip_serializing_if = "std::ops::Not::not")]
+        is_for_reclaim: bool,
+        /// Whether the client reads [`Answer::FailedAs`]. One of release 0.2.0 does not.
+        #[serde(default, rename = "withKind")]
+        reads_kind: bool,
     },
     /// A drill or a check has run; read its result from the vault and from its note.
     Drilled,
@@ -71,22 +74,11 @@ pub enum Request {
     Check(CheckRequest),
 }
 
-/// A request as it is sent. An agent of an earlier release ignores what this adds.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Message {
-    #[serde(flatten)]
-    pub(super) request: Request,
-    #[serde(default, rename = "forReclaim", skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_for_reclaim: bool,
-    /// Whether the client reads [`Answer::FailedAs`].
-    #[serde(default, rename = "withKind")]
-    pub(super) reads_kind: bool,
-}
-
-impl Message {
-    pub(super) fn round(vault: String, request: RoundRequest) -> Message {
-        Message {
-            request: Request::Round { vault, take_over: request == RoundRequest::TakeOver },
+impl Request {
+    pub(super) fn round(vault: String, request: RoundRequest) -> Request {
+        Request::Round {
+            vault,
+            take_over: request == RoundRequest::TakeOver,
             is_for_reclaim: request == RoundRequest::Reclaim,
             reads_kind: true,
         }

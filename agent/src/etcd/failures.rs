@@ -55,7 +55,6 @@ impl FailedMember {
     }
 
     /// Whether a vote has found other data on it than on most members.
-    #[doc(hidden)]
     pub fn has_diverged(&self) -> bool {
         self.dissent() > Some(Dissent::Silent)
     }

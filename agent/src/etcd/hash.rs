@@ -48,23 +48,15 @@ pub async fn of_member(member: &Member, revision: i64) -> Result<HashKv, ClientE
 
 /// What the other members answer for a hash.
 #[derive(Debug, Default)]
-pub struct OtherHashes {
+pub(crate) struct OtherHashes {
     /// The answer of each, for the operator who must find the wrong one.
     pub texts: Vec<String>,
     /// The hashes that differ.
     differing: Vec<u32>,
 }
 
-impl OtherHashes {
-    /// Whether a majority of all members agrees on another hash.
-    pub fn is_outvoted(&self) -> bool {
-        let votes = |hash| self.differing.iter().filter(|other| *other == hash).count();
-        self.differing.iter().any(|hash| votes(hash) * 2 > self.texts.len() + 1)
-    }
-}
-
 /// Asks every other member in the same scope.
-pub async fn other_hashes(client: &Client, first: &Choice, hash: &HashKv) -> OtherHashes {
+pub(crate) async fn other_hashes(client: &Client, first: &Choice, hash: &HashKv) -> OtherHashes {
     let mut hashes = OtherHashes::default();
     let mut answered_ids = BTreeSet::from([first.status.member_id]);
     for member in client.members().iter().filter(|member| member.endpoint() != first.endpoint) {

@@ -15,7 +15,7 @@ use std::fmt;
 /// How many log entries a member may have left to apply and still count as caught up. Upstream
 /// promotes a learner at 90 % of the leader's log. A busy cluster writes a thousand entries in
 /// about a second.
-pub const LAG_LIMIT_ENTRIES: u64 = 1_000;
+pub(crate) const LAG_LIMIT_ENTRIES: u64 = 1_000;
 
 /// An endpoint and its answer.
 #[derive(Debug, Clone, PartialEq, Eq)]

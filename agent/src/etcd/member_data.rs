@@ -47,7 +47,6 @@ pub async fn have_same_users(
 
 /// The last that a vault is known to have stored, even if damage keeps a restore from reaching it.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct VaultEnd {
     records: HistoryEnd,
     /// That of the log or the newest snapshot, whichever is later.
@@ -87,7 +86,6 @@ impl VaultEnd {
     }
 
     /// False if damage hides it, for example.
-    #[doc(hidden)]
     pub fn has_last_record(&self) -> bool {
         !self.records.digest().is_empty()
     }

@@ -58,7 +58,7 @@ pub struct Received {
 
 /// The time of a snapshot, in milliseconds since 1970; it is fixed by the first access. That must
 /// follow the member's first message: until then, later writes can become part of the snapshot.
-pub fn answer_time() -> LazyLock<i64> {
+pub(crate) fn answer_time() -> LazyLock<i64> {
     LazyLock::new(|| SystemClock.now_ms())
 }
 

@@ -11,9 +11,7 @@ use futures::future::join_all;
 use holdfast_api::client::{Client, ClientConfig, ClientError, Member, Pem, Roster, Tls};
 use holdfast_api::etcdserverpb::StatusResponse;
 use holdfast_policies::document::read_text;
-use std::borrow::Cow;
 use std::path::{Path, PathBuf};
-use std::sync::Once;
 use zeroize::Zeroizing;
 
 /// The largest message taken from a member, and so the largest piece of a stream. Upstream sends
@@ -81,26 +79,12 @@ pub fn client_config(config: &EtcdConfig) -> Result<ClientConfig, ConnectError> 
     Ok(client)
 }
 
-/// Reads a file or pipe with a password, which ends before its last line break. Valid UTF-8 is not
-/// converted, because `holdfast run` may have set etcd's password from exactly these bytes.
-#[doc(hidden)]
+/// Reads a file or pipe with a password, which ends before its last line break.
 pub fn read_password(path: &Path) -> Result<Zeroizing<String>, ConnectError> {
-    static WARNING: Once = Once::new();
     let unreadable = |source| ConnectError::Password { path: path.to_owned(), source };
     let bytes = crate::config::secret_file::read(path).map_err(unreadable)?;
-    let text = str::from_utf8(&bytes).map(Cow::Borrowed).or_else(|_| read_text(&bytes));
-    let text = text.map_err(|error| unreadable(std::io::Error::other(error)))?;
-    let text = Zeroizing::new(text.into_owned());
-    if text.contains(['\u{feff}', '\0']) {
-        WARNING.call_once(|| {
-            tracing::warn!(
-                file = ?path,
-                "The password file has a byte-order mark or zero bytes, which count as part of the \
-                 password. If the login fails, save it as UTF-8 without a byte-order mark."
-            );
-        });
-    }
-    Ok(Zeroizing::new(text.trim_end_matches(['\r', '\n']).to_owned()))
+    let text = read_text(&bytes).map_err(|error| unreadable(std::io::Error::other(error)))?;
+    Ok(Zeroizing::new(text.trim_end_matches('\n').to_owned()))
 }
 
 /// Asks all members.

@@ -199,7 +199,6 @@ pub(super) async fn evidence(
 ///
 /// # Errors
 /// The store or the key service has failed.
-#[doc(hidden)]
 pub async fn evidence_of_any_cluster(
     config: &Config,
     vault: &mut Vault,

@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 use std::fmt::Write as _;
 
 /// Added to the time of two scheduled rounds, because a round itself takes time.
-pub const ROUND_ALLOWANCE: SignedDuration = SignedDuration::from_mins(10);
+pub(crate) const ROUND_ALLOWANCE: SignedDuration = SignedDuration::from_mins(10);
 
 /// The agent's state, and what is known of this process alone.
 #[derive(Debug, Clone, Copy)]
@@ -175,7 +175,7 @@ impl Health<'_> {
 
     /// The problems that hooks report: those of `report`, and rounds that failed `after` times in
     /// a row, long before the recovery point is too old.
-    pub fn problems_for_hooks(&self, report: &HealthReport, after: u32) -> Vec<Problem> {
+    pub(crate) fn problems_for_hooks(&self, report: &HealthReport, after: u32) -> Vec<Problem> {
         let mut problems = report.problems.clone();
         let is_listed = problems.iter().any(|problem| problem.kind == Kind::Rounds);
         if !is_listed && self.state.failures >= after.max(1) {
@@ -185,7 +185,7 @@ impl Health<'_> {
     }
 
     /// All problems and, behind them, all warnings.
-    pub fn problems_and_warnings(&self, rounds: &Schedule, now: Timestamp) -> Vec<Problem> {
+    pub(crate) fn problems_and_warnings(&self, rounds: &Schedule, now: Timestamp) -> Vec<Problem> {
         self.verdict(rounds, now).failures().map(Problem::of).collect()
     }
 
@@ -234,14 +234,14 @@ pub fn is_overdue(since: Timestamp, rounds: &Schedule, now: Timestamp) -> bool {
 }
 
 /// Whether at most one round was due since a snapshot.
-pub fn keeps_schedule(taken_ms: i64, rounds: &Schedule, now: Timestamp) -> bool {
+pub(crate) fn keeps_schedule(taken_ms: i64, rounds: &Schedule, now: Timestamp) -> bool {
     let taken = Timestamp::from_millisecond(taken_ms).ok().filter(|taken| *taken <= now);
     let second = taken.and_then(|taken| rounds.next_after(rounds.next_after(taken)?));
     second.is_some_and(|second| now < second)
 }
 
 /// When two scheduled rounds and [`ROUND_ALLOWANCE`] will have passed.
-pub fn overdue_at(since: Timestamp, rounds: &Schedule) -> Option<Timestamp> {
+pub(crate) fn overdue_at(since: Timestamp, rounds: &Schedule) -> Option<Timestamp> {
     let second = rounds.next_after(since).and_then(|tick| rounds.next_after(tick))?;
     second.checked_add(ROUND_ALLOWANCE).ok()
 }

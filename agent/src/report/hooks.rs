@@ -27,7 +27,7 @@ use crate::report::state::{AgentState, Lock, StateError};
 use command::CommandHook;
 use holdfast_vault::access::sha256;
 use holdfast_vault::format::hex;
-use message::{Notice, Topic, event};
+use message::event;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -98,7 +98,7 @@ impl Hook {
     }
 
     /// Sends a message once; gives the hook's answer, if there was anything to send.
-    async fn send(&self, message: &Notice, notified: &[String]) -> Result<Option<String>, String> {
+    async fn send(&self, message: &Message, notified: &[String]) -> Result<Option<String>, String> {
         let sent = match self {
             Hook::Webhook(webhook) => webhook.send(message, notified).await,
             Hook::Command(command) => command.send(message).await.map(Some),
@@ -214,12 +214,12 @@ async fn report_deletions(
         let status =
             updates.borrow().as_ref().map(|(status, _)| status.clone()).unwrap_or_default();
         let (text, now) = (texts.join("; "), jiff::Timestamp::now());
-        deliver(&hook, &Notice::of_event(Topic::Deletion, &text, &status, now)).await;
+        deliver(&hook, &Message::of_event(Event::Deletion, &text, &status, now)).await;
     }
 }
 
 /// Sends a message that is no state, until the hook takes it or has failed too often.
-async fn deliver(hook: &Hook, message: &Notice) {
+async fn deliver(hook: &Hook, message: &Message) {
     for failed in 1..=MOST_ATTEMPTS {
         let Err(error) = hook.send(message, &[]).await else { break };
         tracing::warn!(hook = hook.name(), event = ?message.event, error, "Calling the hook failed.");
@@ -231,25 +231,25 @@ async fn deliver(hook: &Hook, message: &Notice) {
 pub async fn report_restore(config: &Config, text: &str, time: jiff::Timestamp) {
     let state = AgentState::load(&config.state_directory).unwrap_or_default();
     let status = HookStatus::of(&state, Vec::new(), config);
-    let message = Notice::of_event(Topic::Restore, text, &status, time);
+    let message = Message::of_event(Event::Restore, text, &status, time);
     let hooks = config.hooks.as_ref().map(Hook::all).unwrap_or_default();
     futures::future::join_all(hooks.iter().map(|hook| deliver(hook, &message))).await;
 }
 
 /// Tells all hooks that the vault has a new first key, without waiting for them.
 pub(crate) fn report_new_key(config: &Config, shared: &Shared, text: &str) {
-    report_event(config, shared, Topic::Key, text);
+    report_event(config, shared, Event::Key, text);
 }
 
 /// Tells all hooks that the vault keeps less than it promises, without waiting for them.
 pub(crate) fn report_shortfall(config: &Config, shared: &Shared, text: &str) {
-    report_event(config, shared, Topic::Shortfall, text);
+    report_event(config, shared, Event::Shortfall, text);
 }
 
-fn report_event(config: &Config, shared: &Shared, topic: Topic, text: &str) {
+fn report_event(config: &Config, shared: &Shared, event: Event, text: &str) {
     let mut current = shared.lock();
     let status = HookStatus::of(&current.state, Vec::new(), config);
-    let message = Notice::of_event(topic, text, &status, jiff::Timestamp::now());
+    let message = Message::of_event(event, text, &status, jiff::Timestamp::now());
     current.notices.retain(|task| !task.is_finished());
     for hook in config.hooks.as_ref().map(Hook::all).unwrap_or_default() {
         let message = message.clone();
@@ -329,7 +329,7 @@ async fn notify(hook: &Hook, config: &Config, shared: &Shared, status: &HookStat
         event(&notified, status)
     };
     if let Some(event) = due {
-        let message = Notice::of_status(event, status, jiff::Timestamp::now());
+        let message = Message::of_status(event, status, jiff::Timestamp::now());
         if format.has_alerts() {
             // It may take an alert and fail to say so. That alert must be ended too.
             let unknown = status.kinds.iter().filter(|kind| !notified.contains(kind));
@@ -429,7 +429,7 @@ pub struct HookTest {
 pub async fn test(config: &Config, state: &AgentState) -> Vec<HookTest> {
     let Some(hooks) = &config.hooks else { return Vec::new() };
     let status = HookStatus::of(state, Vec::new(), config);
-    let message = Notice::of_status(Event::Test, &status, jiff::Timestamp::now());
+    let message = Message::of_status(Event::Test, &status, jiff::Timestamp::now());
     let each = Hook::all(hooks).into_iter().map(async |hook| {
         let began = Instant::now();
         let answer = hook.send(&message, &[]).await.transpose()?;

@@ -1,14 +1,13 @@
 //! Serves `/metrics`, `/healthz` and `/livez` over plain HTTP.
 //!
-//! The `Accept` header decides between OpenMetrics and Prometheus' text format. A client cannot
-//! cost the agent much: only GET and HEAD, no request body, headers within 8 KiB and 5 seconds, one
-//! request for each connection, at most [`CONNECTIONS`] connections at once, 10 seconds for each.
+//! A client cannot cost the agent much: only GET and HEAD, no request body, headers within 8 KiB
+//! and 5 seconds, one request for each connection, at most 16 connections, 10 seconds for each.
 //! The pages hold no secrets: only counts, times and reasons.
 
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::header::{ACCEPT, ALLOW, CONTENT_TYPE, HeaderMap, HeaderValue};
+use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -25,64 +24,17 @@ pub const CONNECTIONS: usize = 16;
 const HEADER_BYTES: usize = 8 << 10;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
-const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const PLAIN: &str = "text/plain; charset=utf-8";
 
 /// The content of the pages.
 pub trait Pages: Send + Sync + 'static {
-    /// The metrics in this format; an error is answered with status 500.
-    fn metrics(&self, form: Form) -> Result<String, String>;
+    /// The metrics; an error is answered with status 500.
+    fn metrics(&self) -> Result<String, String>;
     /// Whether the cluster is protected, and the page with the reasons.
     fn health(&self) -> (bool, String);
     /// Whether the daemon's main loop still runs.
     fn alive(&self) -> bool;
-}
-
-/// The format of the metrics page.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Form {
-    /// OpenMetrics 1.0.
-    OpenMetrics,
-    /// Prometheus' text format 0.0.4.
-    Prometheus,
-}
-
-impl Form {
-    /// The format that the client prefers. Upstream's libraries send OpenMetrics only to a client
-    /// that names it; without an `Accept` header this server sends it, too.
-    fn accepted(headers: &HeaderMap) -> Form {
-        let mut weights = [None::<f32>; 2];
-        let values = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
-        let ranges =
-            values.flat_map(|value| value.split(',')).filter(|range| !range.trim().is_empty());
-        let ranges: Vec<&str> = ranges.collect();
-        for range in &ranges {
-            let mut parts = range.split(';').map(str::trim);
-            let slot = match parts.next().map(str::to_ascii_lowercase).as_deref() {
-                Some("application/openmetrics-text") => 0,
-                Some("text/plain" | "text/*" | "*/*") => 1,
-                _ => continue,
-            };
-            let weight = parts.find_map(|part| part.strip_prefix("q="));
-            let weight = weight.map_or(1.0, |weight| weight.trim().parse().unwrap_or(0.0));
-            weights[slot] = Some(weights[slot].map_or(weight, |known| known.max(weight)));
-        }
-        match weights {
-            [Some(open), plain] if open > 0.0 && plain.is_none_or(|plain| open >= plain) => {
-                Form::OpenMetrics
-            }
-            _ if ranges.is_empty() => Form::OpenMetrics,
-            _ => Form::Prometheus,
-        }
-    }
-
-    fn content_type(self) -> &'static str {
-        match self {
-            Form::OpenMetrics => OPEN_METRICS,
-            Form::Prometheus => PROMETHEUS,
-        }
-    }
 }
 
 /// The port cannot be opened.
@@ -151,29 +103,18 @@ fn answer(request: &Request<Incoming>, pages: &dyn Pages) -> Response<Full<Bytes
     }
     let status = |ok: bool| if ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     match request.uri().path() {
-        "/metrics" => {
-            let form = Form::accepted(request.headers());
-            match pages.metrics(form) {
-                Ok(text) => page(StatusCode::OK, form.content_type(), text),
-                Err(text) => page(StatusCode::INTERNAL_SERVER_ERROR, PLAIN, text),
-            }
-        }
+        "/metrics" => match pages.metrics() {
+            Ok(text) => page(StatusCode::OK, PROMETHEUS, text),
+            Err(text) => page(StatusCode::INTERNAL_SERVER_ERROR, PLAIN, text),
+        },
         "/healthz" => {
             let (ok, text) = pages.health();
             page(status(ok), PLAIN, text)
         }
         "/livez" => {
             let alive = pages.alive();
-            page(
-                status(alive),
-                PLAIN,
-                if alive {
-                    "ok\n"
-                } else {
-                    "the agent's main loop is \
-                stuck\n"
-                },
-            )
+            let text = if alive { "ok\n" } else { "the agent's main loop is stuck\n" };
+            page(status(alive), PLAIN, text)
         }
         _ => page(StatusCode::NOT_FOUND, PLAIN, "/metrics, /healthz, /livez\n"),
     }
@@ -198,8 +139,8 @@ mod tests {
     struct Fixed(bool);
 
     impl Pages for Fixed {
-        fn metrics(&self, form: Form) -> Result<String, String> {
-            if self.0 { Ok(format!("# {form:?}\n")) } else { Err("no metrics".into()) }
+        fn metrics(&self) -> Result<String, String> {
+            if self.0 { Ok("up 1\n".into()) } else { Err("no metrics".into()) }
         }
 
         fn health(&self) -> (bool, String) {
@@ -235,8 +176,8 @@ mod tests {
     async fn each_page_has_its_status_code() {
         let (good, bad) = (start(true).await, start(false).await);
         let metrics = get(good, "/metrics").await;
-        assert!(metrics.starts_with("HTTP/1.1 200") && metrics.ends_with("# OpenMetrics\n"));
-        assert!(metrics.contains("openmetrics-text"));
+        assert!(metrics.starts_with("HTTP/1.1 200") && metrics.ends_with("up 1\n"));
+        assert!(metrics.contains("text/plain; version=0.0.4"));
         assert!(get(good, "/healthz").await.ends_with("\r\n\r\na reason\n"));
         assert!(get(good, "/livez").await.starts_with("HTTP/1.1 200"));
         assert!(get(bad, "/metrics").await.starts_with("HTTP/1.1 500"));
@@ -244,39 +185,6 @@ mod tests {
         assert!(health.starts_with("HTTP/1.1 503") && health.ends_with("a reason\n"));
         assert!(get(bad, "/livez").await.starts_with("HTTP/1.1 503"));
         assert!(get(good, "/").await.starts_with("HTTP/1.1 404"));
-    }
-
-    #[test]
-    fn the_accept_header_decides_the_format() {
-        let form = |accept: &[&str]| {
-            let mut headers = HeaderMap::new();
-            for value in accept {
-                headers.append(ACCEPT, value.parse().unwrap());
-            }
-            Form::accepted(&headers)
-        };
-        // No header, Prometheus 3, Prometheus 2.5 and later, a client that sends two headers.
-        let three = "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.6,\
-            application/openmetrics-text;version=0.0.1;q=0.5,text/plain;version=1.0.0;q=0.4,\
-            text/plain;version=0.0.4;q=0.3,*/*;q=0.2";
-        let two =
-            "application/openmetrics-text; version=0.0.1,text/plain;version=0.0.4;q=0.5,*/*;q=0.1";
-        let apart = ["text/plain;q=0.5", "Application/OpenMetrics-Text"];
-        for accept in [&[][..], &[""], &[three], &[two], &apart] {
-            assert_eq!(form(accept), Form::OpenMetrics, "{accept:?}");
-        }
-        // vmagent, Prometheus before 2.5, curl, a browser, and clients that refuse OpenMetrics or
-        // prefer text.
-        for accept in [
-            "text/plain;version=0.0.4;q=1,*/*;q=0.1",
-            "application/vnd.google.protobuf;q=0.7,text/plain;version=0.0.4;q=0.3,*/*;q=0.1",
-            "*/*",
-            "text/html,application/xhtml+xml,*/*;q=0.8",
-            "application/openmetrics-text;q=0, text/plain",
-            "application/openmetrics-text;q=0.1, text/plain;q=0.9",
-        ] {
-            assert_eq!(form(&[accept]), Form::Prometheus, "{accept}");
-        }
     }
 
     #[tokio::test]

@@ -7,318 +7,136 @@
 //! - No label holds a key, a value, or anything else that grows without limit. Steps, jobs and
 //!   kinds of failure are fixed words.
 
-pub(crate) mod care;
-pub mod certificates;
+mod care;
+mod certificates;
 mod known;
 mod locks;
 mod reference;
 mod revision_log;
 mod shortfalls;
-mod text;
+mod table;
 
-pub use known::{Count, OptionalGauge, Persistent, Seconds};
 pub use reference::reference;
 
 use crate::config::EtcdConfig;
-use crate::report::http::Form;
 use crate::report::state::AgentState;
 use holdfast_policies::health::{Check, Verdict};
-use prometheus_client::encoding::{EncodeLabelSet, text::encode};
-use prometheus_client::metrics::{counter::Counter, family::Family, gauge::Gauge, info::Info};
-use prometheus_client::registry::{Registry, Unit};
+use known::{Count, Persistent, Seconds};
+use prometheus::{GaugeVec, IntCounter, IntCounterVec, IntGaugeVec, TextEncoder};
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-/// The label of a job's step.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct StepLabel {
-    /// `store`, `member`, `stream`, `scan`, `hash`, `write`, `verify` and others; a drill has its
-    /// own steps.
-    pub step: String,
-}
-
-/// The label of a job.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct JobLabel {
-    /// `round`, `prune`, `drill`, `wraps`.
-    pub job: &'static str,
-}
-
-/// The labels of a failed job.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct FailureLabel {
-    /// `round`, `prune`, `drill`, `wraps`.
-    pub job: &'static str,
-    /// See `RoundError::kind`.
-    pub kind: &'static str,
-}
-
-/// The label of a verdict on a contested record.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct VerdictLabel {
-    /// The correct version: `older`, `streamed` or `undecided`.
-    pub right: &'static str,
-}
-
-/// All metrics of the agent. Cheap to clone; clones are the same metrics.
-#[derive(Debug, Clone, Default)]
-pub struct Metrics {
-    /// When the last completed round began.
-    pub last_success: Seconds,
-    /// When the newest snapshot's stream began.
-    pub recovery_point: Seconds,
-    /// The age of the newest snapshot; computed when the page is read.
-    pub recovery_point_age: Seconds,
-    /// When the next round is due.
-    pub next_run: Seconds,
-    /// Number of the newest snapshot.
-    pub snapshot: Count,
-    /// Its revision.
-    pub revision: Count,
-    /// Its live records.
-    pub records: Count,
-    /// The size of its live records.
-    pub live_bytes: Count,
-    /// The size of the last stream.
-    pub stream_bytes: Count,
-    /// Bytes that the last snapshot added to the store.
-    pub uploaded_bytes: Count,
-    /// Bytes that all snapshots of this process added to the store.
-    pub uploaded_bytes_total: Counter,
-    /// Seconds of each step of the last round.
-    pub step_seconds: Family<StepLabel, Gauge<f64, AtomicU64>>,
-    /// Completed jobs.
-    pub completed: Family<JobLabel, Counter>,
-    /// Failed jobs.
-    pub failures: Family<FailureLabel, Counter>,
-    /// Attempts that failed since the last completed round.
-    pub failures_in_a_row: Count,
-    /// 1: the store answered the last request.
-    pub store_reachable: Count,
-    /// 1: the key service answered the last request.
-    pub key_service: Count,
-    /// Seeds that only the recovery key opens.
-    pub recovery_only: Count,
-    /// Relief chains of earlier processes that only the recovery key opens.
-    pub recovery_only_chains: Count,
-    /// When the snapshot that waits in the spool was taken; 0: none waits.
-    pub waiting: Seconds,
-    /// Contested records, by verdict.
-    pub contested: Family<VerdictLabel, Counter>,
-    /// 1: this job is running.
-    pub running: Family<JobLabel, Gauge>,
-    /// Alarms.
-    pub alarms: Count,
-    /// Missing or damaged objects that the newest snapshot needs.
-    pub damaged: Count,
-    /// Snapshots that need a missing or damaged object.
-    pub broken: Count,
-    /// The highest level, L0 to L7, that the last passed drill proved; -1: none yet.
-    pub proven_level: Count,
-    /// When that drill ended.
-    pub proven_time: Seconds,
-    /// 1: the last drill passed; 0: it failed; -1: none yet.
-    pub drill_passed: Count,
-    /// When the last drill ended.
-    pub drill_time: Seconds,
-    /// The time from an empty directory to the first linearizable read, measured by the last drill.
-    pub drill_recovery: Seconds,
-    /// Seconds of each step of the last drill.
-    pub drill_step_seconds: Family<StepLabel, Gauge<f64, AtomicU64>>,
-    /// When etcd's certificates expire, by file.
-    pub certificate_expiries: certificates::Expiries,
-    /// Snapshots in the vault.
-    pub snapshots: Count,
-    /// Snapshots that prunes of this process removed.
-    pub forgotten: Counter,
-    /// Objects that prunes of this process deleted.
-    pub swept: Counter,
-    /// Anonymous memory of the process; read when the page is read.
-    pub rss_anon: Count,
-    /// The revision log and the replicas.
-    pub log: revision_log::LogMetrics,
-    /// The cluster's id and name.
-    pub cluster: Family<[(&'static str, String); 2], Gauge>,
-    /// The object locks.
-    pub locks: locks::LockMetrics,
+table::metrics! {
+    /// All metrics of the agent. Clones are the same metrics.
+    pub struct Metrics {
+        agent: IntGaugeVec = "agent_info" ["version"] "Version of the running agent";
+        cluster: IntGaugeVec = "cluster_info" ["id", "name"]
+            "Id and name of the cluster in the vault";
+        pub last_success: Seconds = "last_success_timestamp_seconds" []
+            "When the last completed backup began";
+        pub recovery_point: Seconds = "recovery_point_timestamp_seconds" []
+            "When the newest snapshot was taken";
+        recovery_point_age: Seconds = "recovery_point_age_seconds" [] "Age of the newest snapshot";
+        pub next_run: Seconds = "next_run_timestamp_seconds" [] "When the next backup is due";
+        pub waiting: Seconds = "spool_waiting_timestamp_seconds" []
+            "When the snapshot that waits for upload was taken; 0: none waits";
+        pub snapshot: Count = "snapshot_number" [] "Number of the newest snapshot";
+        pub revision: Count = "snapshot_revision" [] "Revision of the newest snapshot";
+        pub records: Count = "snapshot_records" [] "Live records in the newest snapshot";
+        pub snapshots: Count = "snapshots" [] "Snapshots in the vault";
+        pub failures_in_a_row: Count = "failures_in_a_row" []
+            "Backups that failed since the last completed one";
+        pub store_reachable: Count = "store_reachable" [] "1: the store answered the last request";
+        pub key_service: Count = "key_service_reachable" [] "1: the KMS answered the last request";
+        pub recovery_only: Count = "recovery_only_seeds" []
+            "Data keys that only the recovery key opens";
+        pub recovery_only_chains: Count = "recovery_only_chains" []
+            "Fallback chains that only the recovery key opens";
+        pub alarms: Count = "alarms" [] "Open alarms; `holdfast status` lists them";
+        pub damaged: Count = "damaged_objects" []
+            "Missing or damaged objects that the newest snapshot needs";
+        pub broken: Count = "broken_snapshots" [] "Snapshots that need a missing or damaged object";
+        pub live_bytes: Count = "snapshot_live_bytes" []
+            "Size of the live records in the newest snapshot";
+        pub stream_bytes: Count = "stream_bytes" [] "Size of the last snapshot stream";
+        pub uploaded_bytes: Count = "uploaded_bytes" []
+            "Bytes that the last snapshot added to the store";
+        rss_anon: Count = "process_rss_anon_bytes" [] "Anonymous memory of this process";
+        pub uploaded_bytes_total: IntCounter = "stored_bytes_total" []
+            "Bytes that this process uploaded to the store";
+        step_seconds: GaugeVec = "round_step_seconds" ["step"]
+            "Duration of each step of the last backup";
+        pub completed: IntCounterVec = "jobs_completed_total" ["job"] "Completed jobs";
+        failures: IntCounterVec = "jobs_failed_total" ["job", "kind"]
+            "Failed jobs, by kind of failure";
+        contested: IntCounterVec = "contested_records_total" ["right"]
+            "Records that differ from their backup at the same revision; the label says which \
+            version most members have";
+        pub running: IntGaugeVec = "job_running" ["job"] "1: this job is running";
+        pub forgotten: IntCounter = "forgotten_total" [] "Snapshots that prunes removed";
+        pub swept: IntCounter = "swept_total" [] "Objects that prunes deleted from the store";
+        certificate_expiries: IntGaugeVec = "certificate_expiry_seconds" ["file"]
+            "When the first certificate in a file expires, in seconds since 1970";
+        pub proven_level: Count = "proven_level" []
+            "What the last passed drill proved; 6: etcd starts; 7: Kubernetes objects are \
+            readable too; -1: none yet";
+        pub drill_passed: Count = "drill_passed" []
+            "1: the last drill passed; 0: it failed; -1: none yet";
+        pub proven_time: Seconds = "proven_timestamp_seconds" [] "When the last drill passed";
+        pub drill_time: Seconds = "drill_timestamp_seconds" [] "When the last drill ended";
+        pub drill_recovery: Seconds = "drill_recovery_seconds" []
+            "Time from an empty directory to the first linearizable read in the last drill";
+        pub drill_step_seconds: GaugeVec = "drill_step_seconds" ["step"]
+            "Duration of each step of the last drill";
+    }
+    and {
+        /// The revision log and the replicas.
+        pub log: revision_log::LogMetrics;
+        /// The object locks.
+        pub locks: locks::LockMetrics;
+        pub(crate) care: care::CareMetrics;
+    }
 }
 
 impl Metrics {
-    /// New metrics, and the registry that shows them.
-    pub fn new() -> (Metrics, Registry) {
+    /// The metrics of a new process, whose spool is empty.
+    pub fn new() -> Metrics {
         let metrics = Metrics::default();
-        // The spool of a new process is empty.
         metrics.waiting.set(0.0);
-        let mut registry = Registry::with_prefix("holdfast");
-        metrics.register_state(&mut registry);
-        metrics.register_jobs(&mut registry);
-        metrics.register_drill(&mut registry);
-        metrics.log.register(&mut registry);
-        metrics.locks.register(&mut registry);
-        (metrics, registry)
-    }
-
-    fn register_state(&self, registry: &mut Registry) {
-        let info = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
-        registry.register("agent", "Version of the running agent", info);
-        registry.register(
-            "cluster_info",
-            "Id and name of the cluster in the vault",
-            self.cluster.clone(),
-        );
-        let seconds = |registry: &mut Registry, name: &str, help: &str, gauge: &Seconds| {
-            registry.register_with_unit(name, help, Unit::Seconds, gauge.clone());
-        };
-        let times = [
-            ("last_success_timestamp", "When the last completed backup began", &self.last_success),
-            (
-                "recovery_point_timestamp",
-                "When the newest snapshot was taken",
-                &self.recovery_point,
-            ),
-            ("recovery_point_age", "Age of the newest snapshot", &self.recovery_point_age),
-            ("next_run_timestamp", "When the next backup is due", &self.next_run),
-            (
-                "spool_waiting_timestamp",
-                "When the snapshot that waits for upload was taken; 0: none waits",
-                &self.waiting,
-            ),
-        ];
-        for (name, help, gauge) in times {
-            seconds(registry, name, help, gauge);
-        }
-        let gauges = [
-            ("snapshot_number", "Number of the newest snapshot", &self.snapshot),
-            ("snapshot_revision", "Revision of the newest snapshot", &self.revision),
-            ("snapshot_records", "Live records in the newest snapshot", &self.records),
-            ("snapshots", "Snapshots in the vault", &self.snapshots),
-            (
-                "failures_in_a_row",
-                "Backups that failed since the last completed one",
-                &self.failures_in_a_row,
-            ),
-            ("store_reachable", "1: the store answered the last request", &self.store_reachable),
-            ("key_service_reachable", "1: the KMS answered the last request", &self.key_service),
-            (
-                "recovery_only_seeds",
-                "Data keys that only the recovery key opens",
-                &self.recovery_only,
-            ),
-            (
-                "recovery_only_chains",
-                "Fallback chains that only the recovery key opens",
-                &self.recovery_only_chains,
-            ),
-            ("alarms", "Open alarms; `holdfast status` lists them", &self.alarms),
-            (
-                "damaged_objects",
-                "Missing or damaged objects that the newest snapshot needs",
-                &self.damaged,
-            ),
-            ("broken_snapshots", "Snapshots that need a missing or damaged object", &self.broken),
-        ];
-        for (name, help, gauge) in gauges {
-            registry.register(name, help, gauge.clone());
-        }
-        let sizes = [
-            ("snapshot_live", "Size of the live records in the newest snapshot", &self.live_bytes),
-            ("stream", "Size of the last snapshot stream", &self.stream_bytes),
-            ("uploaded", "Bytes that the last snapshot added to the store", &self.uploaded_bytes),
-            ("process_rss_anon", "Anonymous memory of this process", &self.rss_anon),
-        ];
-        for (name, help, gauge) in sizes {
-            registry.register_with_unit(name, help, Unit::Bytes, gauge.clone());
-        }
-    }
-
-    fn register_jobs(&self, registry: &mut Registry) {
-        let uploaded = self.uploaded_bytes_total.clone();
-        registry.register(
-            "stored_bytes",
-            "Bytes that this process uploaded to the store",
-            uploaded,
-        );
-        let help = "Duration of each step of the last backup";
-        let steps = self.step_seconds.clone();
-        registry.register_with_unit("round_step", help, Unit::Seconds, steps);
-        registry.register("jobs_completed", "Completed jobs", self.completed.clone());
-        registry.register("jobs_failed", "Failed jobs, by kind of failure", self.failures.clone());
-        let contested = "Records that differ from their backup at the same revision; the label \
-            says which version most members have";
-        registry.register("contested_records", contested, self.contested.clone());
-        registry.register("job_running", "1: this job is running", self.running.clone());
-        registry.register("forgotten", "Snapshots that prunes removed", self.forgotten.clone());
-        registry.register(
-            "swept",
-            "Objects that prunes deleted from the store",
-            self.swept.clone(),
-        );
-        registry.register_with_unit(
-            "certificate_expiry",
-            "When the first certificate in a file expires, in seconds since 1970",
-            Unit::Seconds,
-            self.certificate_expiries.clone(),
-        );
-    }
-
-    fn register_drill(&self, registry: &mut Registry) {
-        let level = "What the last passed drill proved; 6: etcd starts; 7: Kubernetes objects are readable too; -1: none yet";
-        registry.register("proven_level", level, self.proven_level.clone());
-        let passed = "1: the last drill passed; 0: it failed; -1: none yet";
-        registry.register("drill_passed", passed, self.drill_passed.clone());
-        let times = [
-            ("proven_timestamp", "When the last drill passed", &self.proven_time),
-            ("drill_timestamp", "When the last drill ended", &self.drill_time),
-            (
-                "drill_recovery",
-                "Time from an empty directory to the first linearizable read in the last drill",
-                &self.drill_recovery,
-            ),
-        ];
-        for (name, help, gauge) in times {
-            registry.register_with_unit(name, help, Unit::Seconds, gauge.clone());
-        }
-        let steps = self.drill_step_seconds.clone();
-        registry.register_with_unit(
-            "drill_step",
-            "Duration of each step of the last drill",
-            Unit::Seconds,
-            steps,
-        );
+        metrics.agent.with_label_values(&[env!("CARGO_PKG_VERSION")]).set(1);
+        metrics
     }
 
     /// Reads the expiry dates of the certificates that the agent uses for etcd.
-    pub fn read_certificates(&self, etcd: &EtcdConfig) {
+    pub(crate) fn read_certificates(&self, etcd: &EtcdConfig) {
         let files = [&etcd.ca_file, &etcd.cert_file].into_iter().flatten();
         certificates::update(&self.certificate_expiries, files);
     }
 
     /// Records how long a step of a round took.
     pub fn step(&self, step: &str, took: Duration) {
-        let label = StepLabel { step: step.to_owned() };
-        self.step_seconds.get_or_create(&label).set(took.as_secs_f64());
+        self.step_seconds.with_label_values(&[step]).set(took.as_secs_f64());
     }
 
     /// Shows the cluster's id and name.
-    pub fn show_cluster(&self, id: &str, name: &str) {
-        self.cluster.clear();
-        self.cluster.get_or_create(&[("id", id.to_owned()), ("name", name.to_owned())]).set(1);
+    pub(crate) fn show_cluster(&self, id: &str, name: &str) {
+        self.cluster.reset();
+        self.cluster.with_label_values(&[id, name]).set(1);
     }
 
     /// Counts a failed job.
     pub fn failed(&self, job: &'static str, kind: &'static str) {
-        self.failures.get_or_create(&FailureLabel { job, kind }).inc();
+        self.failures.with_label_values(&[job, kind]).inc();
     }
 
     /// Counts a verdict on a contested record.
     pub fn contested(&self, right: &'static str) {
-        self.contested.get_or_create(&VerdictLabel { right }).inc();
+        self.contested.with_label_values(&[right]).inc();
     }
 
     /// Counts a completed job.
     pub fn done(&self, job: &'static str) {
-        self.completed.get_or_create(&JobLabel { job }).inc();
+        self.completed.with_label_values(&[job]).inc();
     }
 
     /// The values that survive a restart, with their names in the state file.
@@ -423,7 +241,7 @@ impl Metrics {
     }
 
     /// Called after the vault was read: shows that no drill has passed, unless a value is known.
-    pub fn show_no_drill_yet(&self) {
+    pub(crate) fn show_no_drill_yet(&self) {
         for time in [&self.proven_time, &self.drill_time, &self.drill_recovery] {
             if !time.is_known() {
                 time.set(0.0);
@@ -436,7 +254,7 @@ impl Metrics {
 
     /// Called when there should be a backup and there is none: shows the time 0, so that alerts on
     /// the backup's age fire.
-    pub fn show_no_backup_yet(&self) {
+    pub(crate) fn show_no_backup_yet(&self) {
         for time in [&self.last_success, &self.recovery_point] {
             if !time.is_known() {
                 time.set(0.0);
@@ -445,12 +263,7 @@ impl Metrics {
     }
 
     /// The metrics page, with the values that are measured now. `now_ms`: milliseconds since 1970.
-    pub fn page(
-        &self,
-        registry: &Registry,
-        form: Form,
-        now_ms: i64,
-    ) -> Result<String, std::fmt::Error> {
+    pub fn page(&self, now_ms: i64) -> prometheus::Result<String> {
         if self.recovery_point.is_known() {
             // Without any backup this is the time since 1970, like `time() - timestamp` in a query.
             let age = seconds(now_ms) - self.recovery_point.get();
@@ -459,12 +272,9 @@ impl Metrics {
         if let Some(bytes) = rss_anon_bytes() {
             self.rss_anon.set(bytes);
         }
-        let mut page = String::new();
-        encode(&mut page, registry)?;
-        Ok(match form {
-            Form::OpenMetrics => page,
-            Form::Prometheus => text::prometheus(&page),
-        })
+        let families = self.collectors().into_iter().flat_map(|metric| metric.collect());
+        let families = families.filter(|family| !family.get_metric().is_empty());
+        TextEncoder.encode_to_string(&Vec::from_iter(families))
     }
 }
 
@@ -480,7 +290,7 @@ pub fn gauge(count: u64) -> i64 {
 }
 
 /// The process's anonymous memory (`RssAnon`) in bytes; `None` if the kernel does not report it.
-pub fn rss_anon_bytes() -> Option<i64> {
+pub(crate) fn rss_anon_bytes() -> Option<i64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
     let kib: i64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
@@ -496,33 +306,31 @@ mod tests {
     }
 
     #[test]
-    fn the_page_shows_every_value_in_both_formats() {
-        let (metrics, registry) = Metrics::new();
+    fn the_page_shows_every_value() {
+        let metrics = Metrics::new();
         metrics.recovery_point.set(1_000.0);
         metrics.step("stream", Duration::from_millis(1_500));
         metrics.failed("round", "store");
         metrics.done("round");
         metrics.uploaded_bytes_total.inc_by(42);
-        let open = metrics.page(&registry, Form::OpenMetrics, 1_060_000).unwrap();
-        let text = metrics.page(&registry, Form::Prometheus, 1_060_000).unwrap();
+        let text = metrics.page(1_060_000).unwrap();
         for line in [
-            "holdfast_recovery_point_age_seconds 60.0",
+            "holdfast_recovery_point_age_seconds 60",
             "holdfast_round_step_seconds{step=\"stream\"} 1.5",
             "holdfast_jobs_failed_total{job=\"round\",kind=\"store\"} 1",
             "holdfast_jobs_completed_total{job=\"round\"} 1",
             "holdfast_stored_bytes_total 42",
         ] {
-            assert!(has(&open, line) && has(&text, line), "{line} in\n{open}");
+            assert!(has(&text, line), "{line} in\n{text}");
         }
         assert!(metrics.rss_anon.get() > 100_000, "the process uses some memory");
-        assert!(open.ends_with("# EOF\n") && !text.contains("# EOF"));
         assert!(has(&text, "# TYPE holdfast_jobs_completed_total counter"), "{text}");
     }
 
     #[test]
-    fn an_unknown_value_has_a_type_line_and_no_sample() {
-        let (metrics, registry) = Metrics::new();
-        let page = |metrics: &Metrics| metrics.page(&registry, Form::OpenMetrics, 90_000).unwrap();
+    fn an_unknown_value_has_no_sample() {
+        let metrics = Metrics::new();
+        let page = |metrics: &Metrics| metrics.page(90_000).unwrap();
         let before = page(&metrics);
         let samples = |page: &str, name: &str| {
             page.lines().filter(|line| line.starts_with(&format!("{name} "))).count()
@@ -535,21 +343,29 @@ mod tests {
             "holdfast_store_reachable",
             "holdfast_snapshots",
         ] {
-            assert!(has(&before, &format!("# TYPE {name} gauge")), "{name} in\n{before}");
             assert_eq!(samples(&before, name), 0, "{name} in\n{before}");
         }
         metrics.show_no_backup_yet();
         let after = page(&metrics);
-        assert!(has(&after, "holdfast_recovery_point_timestamp_seconds 0.0"), "{after}");
-        assert!(has(&after, "holdfast_recovery_point_age_seconds 90.0"), "{after}");
+        assert!(has(&after, "holdfast_recovery_point_timestamp_seconds 0"), "{after}");
+        assert!(has(&after, "holdfast_recovery_point_age_seconds 90"), "{after}");
         metrics.recovery_point.set(60.0);
         metrics.show_no_backup_yet();
-        assert!(has(&page(&metrics), "holdfast_recovery_point_age_seconds 30.0"));
+        assert!(has(&page(&metrics), "holdfast_recovery_point_age_seconds 30"));
+    }
+
+    #[test]
+    fn counters_are_those_whose_names_end_in_total() {
+        let metrics = Metrics::new();
+        for family in metrics.collectors().iter().flat_map(|metric| metric.collect()) {
+            let is_counter = family.get_field_type() == prometheus::proto::MetricType::COUNTER;
+            assert_eq!(is_counter, family.name().ends_with("_total"), "{}", family.name());
+        }
     }
 
     #[test]
     fn known_values_survive_a_restart() {
-        let ((before, _), (after, _)) = (Metrics::new(), Metrics::new());
+        let (before, after) = (Metrics::new(), Metrics::new());
         before.store_reachable.set(0);
         before.proven_time.set(1_700_000_000.25);
         let written = before.written();

@@ -29,7 +29,7 @@ pub fn leave_note(directory: &Path, damaged: &[DamagedObject]) -> io::Result<()>
 
 /// Takes over each note. A note is deleted only when `remember` has written its content to the
 /// state file. Until then it stays for the next call, which may be that of another process.
-pub fn take_notes(
+pub(crate) fn take_notes(
     directory: &Path,
     mut remember: impl FnMut(Vec<DamagedObject>) -> Result<(), StateError>,
 ) {

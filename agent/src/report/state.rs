@@ -470,7 +470,7 @@ impl AgentState {
     }
 
     /// Records that the cluster may have been given up for lost meanwhile.
-    pub fn lose_contact(&mut self) {
+    pub(crate) fn lose_contact(&mut self) {
         self.followed.iter_mut().for_each(|followed| followed.raft_term = 0);
     }
 
@@ -487,7 +487,7 @@ impl AgentState {
     }
 
     /// Adds verdicts on contested records.
-    pub fn add_verdicts(&mut self, verdicts: impl Iterator<Item = RecordVerdict>) {
+    pub(crate) fn add_verdicts(&mut self, verdicts: impl Iterator<Item = RecordVerdict>) {
         for verdict in verdicts {
             self.verdicts.retain(|old| (old.main, old.sub) != (verdict.main, verdict.sub));
             self.verdicts.push(verdict);
@@ -509,7 +509,7 @@ impl AgentState {
     }
 
     /// Updates the list of current problems. A known problem keeps its time.
-    pub fn note_problems(&mut self, ids: impl Iterator<Item = String>, now_ms: i64) {
+    pub(crate) fn note_problems(&mut self, ids: impl Iterator<Item = String>, now_ms: i64) {
         let known = std::mem::take(&mut self.problems_since);
         self.problems_since = ids
             .map(|id| {

@@ -14,7 +14,7 @@ use futures::future::OptionFuture;
 use holdfast_policies::duration::millis;
 use holdfast_policies::health::{Check, Observation, Outcome, Subject};
 use holdfast_policies::schedule::Schedule;
-use holdfast_restore::evidence::{DRILL_LEASE_MS, REPEATED, failures, of_problem};
+use holdfast_restore::evidence::{DRILL_LEASE_MS, REPEATED, failures};
 use holdfast_restore::readiness::DEFAULT_AGE;
 use holdfast_vault::access::{Access, AccessError};
 use holdfast_vault::agents;
@@ -195,10 +195,9 @@ fn last_round(current: &CurrentState) -> Option<LastRound> {
     })
 }
 
-/// Decodes hex digits; leaves out pairs that are none.
+/// Empty if these are no hex digits.
 fn decode_hex(hex: &str) -> Vec<u8> {
-    let digit = |at: usize| hex.get(at..at + 2).and_then(|two| u8::from_str_radix(two, 16).ok());
-    (0..hex.len()).step_by(2).filter_map(digit).collect()
+    data_encoding::HEXLOWER_PERMISSIVE.decode(hex.as_bytes()).unwrap_or_default()
 }
 
 /// What is to be written, and the vault that it goes into.
@@ -208,8 +207,6 @@ struct Pending {
     status: Status,
     /// `None`: a single run has nothing to tell other agents.
     observations: Option<Vec<proto::Observation>>,
-    /// The results that can end the problems of earlier versions.
-    observed: Vec<Observation>,
     /// Its figures go out with any write.
     care: Option<Report>,
     /// What an agent that leaves the status to another one has found itself.
@@ -306,7 +303,7 @@ impl Drop for StatusWriter {
 }
 
 /// Writes the status of a process that is about to end.
-pub async fn write_once(shared: &Shared, rounds: &Schedule, plan: Plan) {
+pub(crate) async fn write_once(shared: &Shared, rounds: &Schedule, plan: Plan) {
     if let Some(pending) = pending(shared, rounds, plan).filter(|pending| !pending.is_refused) {
         pending.store(WRITE_TIMEOUT_ONCE).await;
     }
@@ -344,7 +341,6 @@ fn pending(shared: &Shared, rounds: &Schedule, mut plan: Plan) -> Option<Pending
         access,
         status,
         observations: is_needed.then_some(own),
-        observed: current.state.observed.clone(),
         care: current.care.clone().filter(|_| !plan.is_standby),
         needs: needs.cloned().collect(),
         room: current.room.filter(|_| !is_refused),
@@ -421,19 +417,6 @@ impl Pending {
             Err(AccessError::Store(error)) if error.is_temporary() => return Err(error.into()),
             read => (self.status.clone(), read.unwrap_or_default()),
         };
-        // Agents of earlier versions have no other place for their problems.
-        let epoch = log_epoch(&status).max(log_epoch(&before)).unwrap_or_default();
-        for problem in before.problems.iter().filter(|problem| !problem.id.ends_with(REPEATED)) {
-            let found = of_problem(problem, &before, epoch);
-            if found.agent != status.agent && found.stands(&self.observed, status.written_ms) {
-                status.problems.retain(|repeated| repeated.text != found.to_string());
-                // A clock that is ahead must not make it last.
-                let clamp =
-                    |old: Origin| Origin { found_ms: old.found_ms.min(status.written_ms), ..old };
-                let origin = problem.origin.clone().map(clamp);
-                status.problems.push(proto::Problem { origin, ..problem.clone() });
-            }
-        }
         let mut care = self.care.clone().or_else(|| Report::of(&before));
         // The processes tell the cluster of the log's writer from a copy, so only it names them.
         if let Some(care) = care.as_mut().filter(|_| self.plan.log_overdue.is_none()) {

@@ -4,7 +4,6 @@ use crate::etcd::member::NoMember;
 use crate::etcd::stream::SourceError;
 use crate::etcd::survey::ConnectError;
 use crate::report::state::ClusterMark;
-use crate::snapshot::changes::ChangesError;
 use crate::snapshot::whole::ReaderError;
 use crate::vaults::OpenError;
 use crate::vaults::verify::VerifyError;
@@ -38,9 +37,6 @@ pub enum RoundError {
     /// The snapshot stream or the spool failed.
     #[error(transparent)]
     Stream(#[from] SourceError),
-    /// The stream of changes failed.
-    #[error(transparent)]
-    Changes(#[from] ChangesError),
     /// The received database is damaged.
     #[error(
         "{0}; the stream's digest was right, so the member's own file is damaged: check that \
@@ -168,12 +164,7 @@ impl RoundError {
             RoundError::Connect(_) | RoundError::Etcd(_) => "etcd",
             RoundError::Member(_) => "member",
             RoundError::Stream(SourceError::Spool(_) | SourceError::Thread(_)) => "spool",
-            RoundError::Changes(ChangesError::Spool(_) | ChangesError::Thread(_)) => "spool",
-            RoundError::Changes(ChangesError::Naming(SnapshotError::Chain(error))) => {
-                chain_kind(error)
-            }
-            RoundError::Changes(ChangesError::Naming(_)) => "vault",
-            RoundError::Stream(_) | RoundError::Changes(_) => "stream",
+            RoundError::Stream(_) => "stream",
             RoundError::Database(_) | RoundError::Snapshot(SnapshotError::Source(_)) => "database",
             RoundError::Snapshot(_) => "vault",
             RoundError::Late { .. } => "late",
@@ -204,7 +195,6 @@ impl RoundError {
     /// Whether the error is the member's, so that another member may give the snapshot. If so,
     /// whether its data is damaged.
     pub(super) fn of_member(&self) -> Option<bool> {
-        use crate::snapshot::changes::ChangesError as Changes;
         let refused = |code: Code| {
             let is_ours = matches!(
                 code,
@@ -214,16 +204,9 @@ impl RoundError {
         };
         match self {
             RoundError::Etcd(error) => error.code().and_then(refused),
-            RoundError::Stream(SourceError::Failed { status, .. })
-            | RoundError::Changes(Changes::Failed { status, .. }) => refused(status.code()),
+            RoundError::Stream(SourceError::Failed { status, .. }) => refused(status.code()),
             RoundError::Stream(
                 SourceError::Stalled { .. } | SourceError::Cut { .. } | SourceError::Digest { .. },
-            )
-            | RoundError::Changes(
-                Changes::Stalled { .. }
-                | Changes::Cut { .. }
-                | Changes::Digest { .. }
-                | Changes::Malformed { .. },
             ) => Some(false),
             // A read error of the spool does not concern the member.
             RoundError::Database(error @ ReaderError::Database(_)) => {
@@ -237,7 +220,7 @@ impl RoundError {
     }
 
     /// The error of the key service, if that is the cause.
-    pub fn key_service(&self) -> Option<String> {
+    pub(crate) fn key_service(&self) -> Option<String> {
         let of_chain = |error: &ChainError| match error {
             ChainError::Keys(error) if error.is_key_service() => Some(error.to_string()),
             _ => None,
@@ -305,7 +288,7 @@ fn is_outage(error: &ChainError) -> bool {
 }
 
 /// The kind of a chain's failure, as the metrics show it.
-pub fn chain_kind(error: &ChainError) -> &'static str {
+pub(crate) fn chain_kind(error: &ChainError) -> &'static str {
     match error {
         // A folder whose disk is not mounted looks like a vault without commits.
         ChainError::Store(_)

@@ -37,8 +37,8 @@ pub(super) enum LogState {
 pub(super) enum Reading {
     /// A member's whole database.
     Whole,
-    /// The newest snapshot, and the changes from the audited log or else from the bundled server.
-    Changes,
+    /// The newest snapshot, and the changes from the audited log, if there is one.
+    Log,
 }
 
 /// What a round does.
@@ -61,7 +61,7 @@ pub(super) fn plan(situation: &Situation) -> Plan {
         (_, Some(since)) if since >= situation.whole_every => {
             (Reading::Whole, "etcd.wholeReading has passed")
         }
-        _ => (Reading::Changes, "the whole database was read a short time ago"),
+        _ => (Reading::Log, "the whole database was read a short time ago"),
     };
     let audits_log = matches!(situation.log, LogState::Written | LogState::Interrupted);
     Plan { reading, reason, audits_log }
@@ -77,8 +77,8 @@ mod tests {
         let calm =
             Situation { since_whole, whole_every, log: LogState::Written, ..Situation::default() };
         let of = |situation| (plan(&situation).reading, plan(&situation).audits_log);
-        assert_eq!(of(calm), (Reading::Changes, true));
-        assert_eq!(of(Situation { log: LogState::NotWritten, ..calm }), (Reading::Changes, false));
+        assert_eq!(of(calm), (Reading::Log, true));
+        assert_eq!(of(Situation { log: LogState::NotWritten, ..calm }), (Reading::Log, false));
         assert_eq!(of(Situation { log: LogState::Left, ..calm }), (Reading::Whole, false));
         for doubt in [
             Situation { log: LogState::Interrupted, ..calm },

@@ -1,9 +1,8 @@
 //! The first half of a round: everything that is asked of etcd.
 //!
-//! One member's stream is written into the encrypted spool (or, if the member offers changes only,
-//! see `from_server.rs`). If the stream fails, the next healthy member is asked in the same round,
-//! and the failure is remembered. HashKV is asked of the member that gave the stream. The snapshot
-//! needs etcd no more, and is deleted when it is dropped.
+//! One member's stream is written into the encrypted spool. If the stream fails, the next healthy
+//! member is asked in the same round, and the failure is remembered. HashKV is asked of the member
+//! that gave the stream. The snapshot needs etcd no more, and is deleted when it is dropped.
 
 use super::facts::{self, DatabaseCounts, StreamFacts};
 
@@ -17,7 +16,6 @@ use crate::etcd::stream::{self as source, Deadlines, Received};
 use crate::etcd::survey;
 
 use crate::snapshot::audit::{LogSource, Logged};
-use crate::snapshot::changes::{Changed, ChangesReader};
 use crate::snapshot::whole::{self, ReaderError, Scan, SpoolReader, Spooled};
 use crate::stop::{Stop, StopOnDrop};
 use holdfast_api::client::Client;
@@ -27,7 +25,6 @@ use holdfast_core::meta::Restored;
 use holdfast_restore::spool::{Spool, SpoolWriter};
 use holdfast_vault::proto::HashKv;
 use holdfast_vault::snapshot::Source;
-use holdfast_vault::vault::Vault;
 use std::sync::{Arc, OnceLock};
 
 /// A member's snapshot, ready to be stored. It is in memory or encrypted in the spool until it is
@@ -54,9 +51,6 @@ pub struct MemberSnapshot {
 pub(super) enum Content {
     /// The whole database.
     Whole(Arc<Spooled<Spool>>),
-    /// The records that the vault did not have.
-    Changes(Arc<Changed>),
-
     /// The newest snapshot and the revision log after it.
     Log(Arc<Logged>),
 }
@@ -66,7 +60,6 @@ impl Content {
     pub(super) fn source(&self) -> Box<dyn Source> {
         match self {
             Content::Whole(spooled) => Box::new(SpoolReader::new(Arc::clone(spooled))),
-            Content::Changes(changed) => Box::new(ChangesReader::new(Arc::clone(changed))),
             Content::Log(logged) => Box::new(LogSource::new(Arc::clone(logged))),
         }
     }
@@ -75,8 +68,6 @@ impl Content {
     pub(super) fn hashes(&self) -> Option<(HashKv, u32)> {
         match self {
             Content::Whole(spooled) => spooled.asked.zip(spooled.computed.get().copied()),
-            Content::Changes(changed) => changed.asked.map(|asked| (asked, changed.computed.hash)),
-
             Content::Log(logged) => logged.facts.hash_kv.map(|equal| (equal, equal.hash)),
         }
     }
@@ -85,7 +76,6 @@ impl Content {
     pub(super) fn asked_hash(&self) -> Option<HashKv> {
         match self {
             Content::Whole(spooled) => spooled.asked,
-            Content::Changes(changed) => changed.asked,
             Content::Log(logged) => logged.facts.hash_kv,
         }
     }
@@ -94,7 +84,6 @@ impl Content {
     pub(super) fn record(&self, revision: (i64, i64)) -> Option<Streamed> {
         match self {
             Content::Whole(spooled) => spooled.record(revision),
-            Content::Changes(changed) => changed.record(revision),
             Content::Log(_) => None,
         }
     }
@@ -138,7 +127,6 @@ impl MemberSnapshot {
     pub(super) fn restored(&self) -> Option<Restored> {
         let small = match &self.content {
             Content::Whole(spooled) => &spooled.scan.small,
-            Content::Changes(changed) => &changed.answered.answer.small,
             Content::Log(_) => return None,
         };
         Restored::read(small, self.choice.status.cluster_id)
@@ -154,8 +142,6 @@ impl MemberSnapshot {
         let Target { client, survey, choice } = target;
         let facts = match &content {
             Content::Whole(spooled) => &spooled.facts,
-            Content::Changes(changed) => &changed.facts,
-
             Content::Log(logged) => &logged.facts,
         };
         let (revision, raft_index) = (facts.revision, facts.raft_index);
@@ -177,31 +163,14 @@ impl MemberSnapshot {
 }
 
 impl Round<'_> {
-    /// Takes a snapshot of a member's whole database.
+    /// Takes a snapshot of a member's whole database. If the member fails, the next one is asked.
     ///
     /// # Errors
     /// See [`RoundError`].
     pub async fn take(&self) -> Result<MemberSnapshot, RoundError> {
-        self.take_from_any(async |target| self.take_whole(target).await).await
-    }
-
-    /// Takes only the records that `vault` does not have, if the member offers that.
-    pub(super) async fn take_since(&self, vault: &Vault) -> Result<MemberSnapshot, RoundError> {
-        let take = async |target| match self.take_changes(vault, &target).await? {
-            Some(taken) => Ok(taken),
-            None => self.take_whole(target).await,
-        };
-        self.take_from_any(take).await
-    }
-
-    /// If the chosen member fails, the next one is asked.
-    async fn take_from_any(
-        &self,
-        take: impl AsyncFn(Target) -> Result<MemberSnapshot, RoundError>,
-    ) -> Result<MemberSnapshot, RoundError> {
         let mut target = self.choose().await?;
         loop {
-            let error = match take(target.clone()).await {
+            let error = match self.take_whole(target.clone()).await {
                 Ok(taken) => {
                     self.confirm(&taken.choice, taken.content.asked_hash()).await?;
                     self.remember_failures(&[], Some(taken.choice.status.member_id));
@@ -320,7 +289,7 @@ impl Round<'_> {
         Ok(MemberSnapshot::of(target, Content::Whole(Arc::new(spooled)), &stream, stop))
     }
 
-    pub(super) fn deadlines(&self) -> Deadlines {
+    fn deadlines(&self) -> Deadlines {
         let etcd = &self.config.etcd;
         Deadlines { stall: etcd.stall_timeout, whole: etcd.snapshot_timeout }
     }

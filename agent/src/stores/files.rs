@@ -8,7 +8,7 @@ use crate::vaults::OpenError;
 use holdfast_policies::health::Check;
 use holdfast_restore::control_plane::collect::collect;
 use holdfast_restore::control_plane::coverage::StoredNodes;
-use holdfast_restore::control_plane::succession::{
+use holdfast_restore::control_plane::identity::{
     is_same_cluster, is_same_node, lost_files, overwritten_key,
 };
 use holdfast_vault::chain::Chain;

@@ -69,8 +69,8 @@ impl Window {
     pub(super) async fn check(&mut self, context: &Context, vault: &Vault, newest: &Restorable) {
         let chain = vault.chain();
         let now_ms = chain.access().clock().now_ms();
-        let mut found = Found::default();
-        found.newest_ms = newest.recovery_point().map(|point| point.time_ms);
+        let newest_ms = newest.recovery_point().map(|point| point.time_ms);
+        let mut found = Found { newest_ms, ..Found::default() };
         let read = async {
             self.look_if_due(context, vault, now_ms).await?;
             Ok::<_, SnapshotError>(log_end_ms(chain, newest).await?)

@@ -21,7 +21,6 @@ use tokio::time::Instant;
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
 /// Where states of the vault's cluster can lie.
-#[non_exhaustive]
 pub struct Places<'a> {
     /// The store of the vault that is read.
     pub own: &'a VaultPlace,
@@ -39,7 +38,6 @@ impl<'a> Places<'a> {
 }
 
 /// What the stores hold.
-#[non_exhaustive]
 pub struct Collected {
     /// The vault's default state.
     pub state: DefaultState,

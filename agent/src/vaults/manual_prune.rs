@@ -40,9 +40,7 @@ pub struct Choice {
 }
 
 /// Why a prune by hand does not begin.
-#[doc(hidden)]
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Refusal {
     /// All counts are zero.
     #[error("these options keep no snapshot; give at least one --keep option a count above 0")]
@@ -68,7 +66,6 @@ pub(crate) const UNUSABLE_POLICY: &str = "the policy that the vault records keep
 impl Request {
     /// Checks the flags like the same fields of a configuration. Only the grace period may be
     /// shorter, which a full disk needs.
-    #[doc(hidden)]
     pub fn check(&self) -> Result<(), Refusal> {
         if let Some(retention) = &self.retention {
             let as_written = serde_json::to_value(retention);
@@ -83,7 +80,6 @@ impl Request {
 
 /// Puts this machine's configuration in the place of its record, so that a plan shows the effect of
 /// an edit. `agent_id` is that of its state directory; 0: it has none.
-#[doc(hidden)]
 pub fn with_configuration(nodes: Nodes, config: &Config, agent_id: u64) -> Nodes {
     let id = if agent_id == 0 { machine::id(&config.state_directory) } else { agent_id };
     nodes.with(config.node(id))
@@ -91,7 +87,6 @@ pub fn with_configuration(nodes: Nodes, config: &Config, agent_id: u64) -> Nodes
 
 impl Choice {
     /// Uses the flags' rules, else those of the nodes, else the head's, else the default.
-    #[doc(hidden)]
     pub fn among(
         nodes: &Nodes,
         head: &Commit,
@@ -138,14 +133,12 @@ impl Choice {
     }
 
     /// The rules of the further time zones.
-    #[doc(hidden)]
     pub fn other_zones(&self) -> impl Iterator<Item = AgentPolicy> {
         self.all.by_zone(self.policy.interval).skip(1)
     }
 
     /// The options of the prune, and what has become weaker without the operator's confirmation.
     /// If there is any, the prune keeps all commits, because only they record the stronger policy.
-    #[doc(hidden)]
     pub fn options(
         &self,
         request: &Request,

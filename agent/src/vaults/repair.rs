@@ -16,7 +16,6 @@ pub(crate) const REPLICA_TIMEOUT: Duration = Duration::from_secs(20);
 ///
 /// # Errors
 /// See [`OpenError`].
-#[doc(hidden)]
 #[holdfast_vault::boxed(?Send)]
 pub async fn open_or_repair(
     config: &Config,

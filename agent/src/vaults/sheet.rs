@@ -2,11 +2,9 @@
 
 use holdfast_policies::document::read_text;
 use std::path::{Path, PathBuf};
-use zeroize::Zeroizing;
 
 /// The cluster that a recovery sheet names.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Sheet {
     /// The file.
     pub path: PathBuf,
@@ -22,7 +20,7 @@ impl Sheet {
     /// `None`: it is a plain key file, or cannot be read.
     pub fn read(path: &Path) -> Option<Sheet> {
         let bytes = super::read(path).ok()?;
-        let text = Zeroizing::new(read_text(&bytes).ok()?.into_owned());
+        let text = read_text(&bytes).ok()?;
         let lines = || text.lines().map(|line| Vec::from_iter(line.split_whitespace()));
         let field = |name: &str| {
             lines().find_map(|words| match words[..] {

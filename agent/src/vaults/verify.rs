@@ -60,7 +60,7 @@ pub enum VerifyError {
 
 impl VerifyError {
     /// The snapshot that is damaged; `None`: not known.
-    pub fn damaged_snapshot(&self) -> Option<u64> {
+    pub(crate) fn damaged_snapshot(&self) -> Option<u64> {
         match self {
             VerifyError::Snapshot { number, .. } | VerifyError::Changed { number, .. } => {
                 Some(*number)

@@ -1,25 +1,17 @@
 //! A fake member in the test's process whose streams fail as a test wants.
 
-use super::sealed::sealed;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
 use holdfast_api::etcdserverpb::kv_server::{Kv, KvServer};
 use holdfast_api::etcdserverpb::maintenance_server::{Maintenance, MaintenanceServer};
 use holdfast_api::etcdserverpb::*;
-use holdfast_api::holdfast::records_server::{Records, RecordsServer};
-use holdfast_api::holdfast::{
-    ChangesRequest, ChangesResponse, Header as ChangesHeader, Kind, Trailer,
-};
-use holdfast_core::changes::{Item, ItemWriter};
-use holdfast_core::revision::Revision;
-use prost::Message;
 use sha2::{Digest, Sha256};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 
 /// The fault of the snapshot stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,32 +32,6 @@ pub enum Fault {
     NoDigest,
 }
 
-/// The answer to a request for changes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum ChangesFault {
-    /// It does not offer them.
-    #[default]
-    Unknown,
-    /// The same after the answer's headers, as upstream's etcd does it over TLS.
-    UnknownBehindHeaders,
-    /// Too many clients ask.
-    Busy,
-    /// Half an answer, then the error that it was overtaken.
-    Overtaken,
-    /// Nothing at all.
-    Silence,
-    /// Half an answer, then nothing.
-    Stall,
-    /// Small messages for ever.
-    Trickle,
-    /// Half an answer, then the end without a gRPC error.
-    Cut,
-    /// Half an answer, then an error.
-    Fail,
-    /// A complete answer with a wrong digest.
-    Flip,
-}
-
 /// A fake member.
 #[derive(Clone)]
 pub struct Fake {
@@ -74,10 +40,7 @@ pub struct Fake {
     fault: Fault,
     /// Whether it answers HashKV. Its hash is always wrong.
     pub has_hash: Arc<AtomicBool>,
-    changes: Arc<Mutex<ChangesFault>>,
     pub streams: Arc<AtomicUsize>,
-    /// How often changes were asked for.
-    pub asked: Arc<AtomicUsize>,
 }
 
 /// The leader's member id.
@@ -91,16 +54,15 @@ impl Fake {
 
     /// The same as a member with this id.
     pub async fn start_as(member_id: u64, database: Vec<u8>, fault: Fault) -> (Fake, String) {
-        let (changes, streams, asked) = Default::default();
+        let streams = Arc::default();
         let database = Arc::new(database);
         let has_hash = Arc::new(AtomicBool::new(true));
-        let fake = Fake { member_id, database, fault, has_hash, changes, streams, asked };
+        let fake = Fake { member_id, database, fault, has_hash, streams };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let serving = tonic::transport::Server::builder()
             .add_service(KvServer::new(fake.clone()))
             .add_service(MaintenanceServer::new(fake.clone()))
-            .add_service(RecordsServer::new(fake.clone()))
             .serve_with_incoming(TcpListenerStream::new(listener));
         tokio::spawn(serving);
         (fake, url)
@@ -109,73 +71,6 @@ impl Fake {
     fn header(&self) -> Option<ResponseHeader> {
         let member_id = self.member_id;
         Some(ResponseHeader { cluster_id: 7, member_id, revision: 9, raft_term: 2 })
-    }
-
-    /// Sets the answer to requests for changes.
-    pub fn set_changes(&self, changes: ChangesFault) {
-        *self.changes.lock().unwrap() = changes;
-    }
-}
-
-type Changes = BoxStream<'static, Result<ChangesResponse, Status>>;
-
-/// The messages of an answer as a stream has them.
-fn answered(list: Vec<(Kind, Vec<u8>)>) -> Vec<Result<ChangesResponse, Status>> {
-    sealed(list).into_iter().map(Ok).collect()
-}
-
-/// A payload that lists a revision as gone.
-fn gone(main: i64) -> (Kind, Vec<u8>) {
-    let mut writer = ItemWriter::default();
-    writer.push(&Item::Gone(Revision::new(main, 0)));
-    (Kind::Records, writer.take())
-}
-
-#[tonic::async_trait]
-impl Records for Fake {
-    type ChangesStream = Changes;
-
-    async fn changes(
-        &self,
-        _: Request<Streaming<ChangesRequest>>,
-    ) -> Result<Response<Changes>, Status> {
-        self.asked.fetch_add(1, Ordering::SeqCst);
-        let changes = *self.changes.lock().unwrap();
-        let header = (
-            Kind::Header,
-            ChangesHeader { cluster_id: 7, ..ChangesHeader::default() }.encode_to_vec(),
-        );
-        let trailer = Trailer { live_sha256: vec![0; 32], ..Trailer::default() };
-        let trailer = (Kind::Trailer, trailer.encode_to_vec());
-        let half = stream::iter(answered(vec![header.clone(), gone(2)]));
-        let stream: Changes = match changes {
-            ChangesFault::Unknown => return Err(Status::unimplemented("no changes are offered")),
-            ChangesFault::UnknownBehindHeaders => {
-                stream::iter([Err(Status::unimplemented("unknown service"))]).boxed()
-            }
-            ChangesFault::Busy => return Err(Status::resource_exhausted("too many ask")),
-            ChangesFault::Silence => std::future::pending().await,
-            ChangesFault::Overtaken => {
-                half.chain(stream::iter([Err(Status::aborted("overtaken"))])).boxed()
-            }
-            ChangesFault::Stall => half.chain(stream::pending()).boxed(),
-            ChangesFault::Trickle => half
-                .chain(stream::unfold(3, |main| async move {
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                    Some((answered(vec![gone(main)]).remove(0), main + 1))
-                }))
-                .boxed(),
-            ChangesFault::Cut => half.boxed(),
-            ChangesFault::Fail => {
-                half.chain(stream::iter([Err(Status::internal("disk gone"))])).boxed()
-            }
-            ChangesFault::Flip => {
-                let mut messages = answered(vec![header, gone(2), trailer]);
-                messages[1] = answered(vec![gone(3)]).remove(0);
-                stream::iter(messages).boxed()
-            }
-        };
-        Ok(Response::new(stream))
     }
 }
 

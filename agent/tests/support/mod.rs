@@ -2,7 +2,6 @@
 
 pub mod fake;
 pub mod receiver;
-mod sealed;
 
 use holdfast_agent::config::Config;
 use holdfast_agent::daemon::run::Parts;

@@ -155,13 +155,13 @@ pub(super) fn check_start(
         has_checked_quorum
             || all.all(|member| {
                 member.record.unchecked.is_none()
-                    || checked.checked_with.contains(&member.process())
+                    || checked.checked_with.contains(&member.process_id)
             })
     };
     let Some(own) = view.own.record.unchecked else {
         return (!is_still_checked(&view.own)).then_some(Step::Unchecked(view.own.last_checked));
     };
-    let checked = || Step::Checked(fellows.iter().map(|(member, _)| member.process()).collect());
+    let checked = || Step::Checked(fellows.iter().map(|(member, _)| member.process_id).collect());
     let equal = fellows.iter().filter(|(_, result)| *result == Some(&Comparison::Equal));
     let equal = Vec::from_iter(equal.map(|(member, _)| *member));
     let mut witnesses = equal.iter().filter(|member| member.record.unchecked.is_none()).peekable();

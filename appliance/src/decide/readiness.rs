@@ -7,8 +7,8 @@ use crate::state::{Comparison, Data, MemberState, Start};
 
 /// Either of the two may have compared them. A failure counts only for the member that had it.
 fn comparison<'a>(one: &'a MemberState, other: &'a MemberState) -> Option<&'a Comparison> {
-    let own = one.compared.get(&other.process());
-    let mut both = [own, other.compared.get(&one.process())].into_iter().flatten();
+    let own = one.compared.get(&other.process_id);
+    let mut both = [own, other.compared.get(&one.process_id)].into_iter().flatten();
     both.find(|result| result.failure().is_none()).or(own)
 }
 

@@ -77,7 +77,6 @@ fn supported_version(output: &str) -> anyhow::Result<String> {
 ///
 /// # Errors
 /// etcd cannot be started.
-#[doc(hidden)]
 pub fn exec_server() -> anyhow::Result<()> {
     let Ok(command) = std::env::var(COMMAND) else { return Ok(()) };
     // This outlasts the exec.

@@ -11,7 +11,7 @@ use askama::Template;
 use holdfast_fleet::OpenVault;
 use holdfast_policies::duration;
 use holdfast_restore::drill::{
-    AgedAudit, DataAge, DayResult, DrillLog, DrillResult, PastDrill, Period, page_of_aged_period,
+    Audit, DataAge, DayResult, DrillLog, DrillResult, PastDrill, Period, page_of_period,
     recovery_plot, utc_date,
 };
 use holdfast_restore::text;
@@ -35,9 +35,9 @@ pub(crate) struct Cache(Mutex<(Weak<OpenVault>, DrillLog)>);
 #[derive(Template)]
 #[template(path = "drills.html")]
 struct Drills {
-    month: AgedAudit,
+    month: Audit,
     calendar: Calendar,
-    plotted: AgedAudit,
+    plotted: Audit,
     plots: [String; 2],
     rows: Vec<Row>,
     today: Date,
@@ -66,7 +66,7 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
         Backups::File { .. } => None,
     };
     let audit = |first, last| {
-        let audit = log.aged_audit(Period::new(first, last, request.now_ms)?, max_age);
+        let audit = log.audit(Period::new(first, last, request.now_ms)?, max_age);
         anyhow::Ok(if request.shows_names() { audit } else { audit.without_names() })
     };
     let mut error = None;
@@ -126,17 +126,17 @@ impl Cache {
     }
 }
 
-fn download(audit: &AgedAudit) -> Page {
+fn download(audit: &Audit) -> Page {
     let name = format!("drills {} {}", audit.name(), audit.period);
     let name = name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-") + ".html";
-    Page::Download { name, html: page_of_aged_period(audit) }
+    Page::Download { name, html: page_of_period(audit) }
 }
 
 /// The newest first.
-fn rows(audit: &AgedAudit) -> Vec<Row> {
+fn rows(audit: &Audit) -> Vec<Row> {
     let drills = &audit.drills;
-    let row = |(at, (drill, age)): (usize, (&PastDrill, Option<DataAge>))| Row {
-        age,
+    let row = |(at, drill): (usize, &PastDrill)| Row {
+        age: drill.age,
         drill: drill.clone(),
         result: drill.result.into(),
         class: match drill.result {
@@ -148,5 +148,5 @@ fn rows(audit: &AgedAudit) -> Vec<Row> {
         took: drill.recovery_ms.map(text::seconds),
         begins_day: drills.get(at + 1).is_none_or(|later| later.date() != drill.date()),
     };
-    audit.aged_drills().into_iter().enumerate().rev().map(row).collect()
+    drills.iter().enumerate().rev().map(row).collect()
 }

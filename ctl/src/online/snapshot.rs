@@ -16,6 +16,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use tempfile::TempPath;
 
 /// Bytes of the digest at the end of the stream.
 const DIGEST_BYTES: usize = 32;
@@ -141,8 +142,7 @@ impl TrailingDigest {
 /// The unfinished file; removed when dropped.
 struct Part {
     file: File,
-    path: PathBuf,
-    is_kept: bool,
+    path: TempPath,
 }
 
 impl Part {
@@ -162,7 +162,7 @@ impl Part {
             Ok(replaced) => copy_ownership(&file, &replaced).map_err(|why| place(&path, &why))?,
             Err(_) => give_to_directory_owner(&file, &path),
         }
-        Ok(Part { file, path, is_kept: false })
+        Ok(Part { file, path: TempPath::try_from_path(path)? })
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -170,23 +170,14 @@ impl Part {
     }
 
     /// Makes the bytes durable, then renames the file and makes the name durable.
-    fn keep(mut self, target: &Path) -> io::Result<()> {
+    fn keep(self, target: &Path) -> io::Result<()> {
         self.file.sync_all().map_err(|why| place(&self.path, &why))?;
-        std::fs::rename(&self.path, target).map_err(|why| place(target, &why))?;
-        self.is_kept = true;
+        self.path.persist(target).map_err(|why| place(target, &why.error))?;
         let folder = match target.parent() {
             Some(folder) if !folder.as_os_str().is_empty() => folder,
             _ => Path::new("."),
         };
         holdfast_bolt::sync_directory(folder).map_err(|why| io::Error::other(why.to_string()))
-    }
-}
-
-impl Drop for Part {
-    fn drop(&mut self) {
-        if !self.is_kept {
-            let _ = std::fs::remove_file(&self.path);
-        }
     }
 }
 

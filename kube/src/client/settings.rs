@@ -65,7 +65,7 @@ impl Kubeconfig {
         let target = format!("https://{host}").parse::<Uri>();
         let target = target.map_err(|error| self.cluster.wrong(format!("server: {error}")))?;
         let through = |proxy: &str, exceptions: &str| {
-            Matcher::builder().all(proxy).no(exceptions).build().intercept(&target)
+            Matcher::builder().all(proxy).no(exceptions).build_lossy().intercept(&target)
         };
         let exceptions = exceptions.unwrap_or_default();
         // The matcher's `*` covers only names, and it takes a malformed proxy for none.

@@ -135,7 +135,6 @@ pub fn twice(deletions: &[Deletion<'_>], period: Period) -> Vec<Twice> {
 
 /// The matching objects of a period that are not back, and that [`between`] leaves out unless they
 /// are named. A Node that an autoscaler has removed is not missed.
-#[doc(hidden)]
 pub fn left_out<'t>(
     deletions: &[Deletion<'t>],
     period: Period,
@@ -167,7 +166,6 @@ pub fn nearby<'t>(deletions: &[Deletion<'t>], first: Mark, last: Mark) -> Vec<&'
 }
 
 /// The same for the objects that a period leaves out.
-#[doc(hidden)]
 pub fn nearby_by_name<'t>(deletions: &[Deletion<'t>], first: Mark, last: Mark) -> Vec<&'t Trace> {
     missing_near(deletions.iter().filter(|one| !one.is_routine && one.needs_name()), first, last)
 }

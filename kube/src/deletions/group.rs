@@ -44,7 +44,6 @@ impl<'t> Root<'t> {
     }
 
     /// What has become of it. A release is there if any of its records is.
-    #[doc(hidden)]
     pub fn fate(&self) -> Fate {
         [Fate::Replaced, Fate::Unknown, Fate::Back]
             .into_iter()
@@ -60,7 +59,7 @@ impl<'t> Deletion<'t> {
     }
 
     /// The first write of its last root.
-    pub fn last_began(&self) -> Mark {
+    pub(crate) fn last_began(&self) -> Mark {
         self.roots.last().map_or_else(Mark::default, |root| root.trace.began)
     }
 
@@ -99,15 +98,13 @@ impl<'t> Deletion<'t> {
 
     /// Whether a period leaves it out. A Node or a controller's object may have gone on purpose,
     /// and a release cannot return beside the one that has replaced it.
-    #[doc(hidden)]
-    pub fn needs_name(&self) -> bool {
+    pub(crate) fn needs_name(&self) -> bool {
         let is_replaced_release =
             self.release().is_some() && self.roots[0].fate() == Fate::Replaced;
         self.is_automatic() || self.is_of_node() || is_replaced_release
     }
 
     /// Whether it is that of a Node, which only its name brings back.
-    #[doc(hidden)]
     pub fn is_of_node(&self) -> bool {
         self.roots[0].trace.place.folder == NODES
     }
@@ -162,7 +159,7 @@ impl<'t> Causes<'t> {
             let version = trace.version.as_ref().filter(|_| relations.part_of.is_some());
             let written = version.map_or(0, |version| version.revision);
             let place = Place::new(SERVICES, namespace, name);
-            at_place(Some(&place).filter(|_| folder == "services/endpoints")?)
+            at_place((folder == "services/endpoints").then_some(&place)?)
                 .filter(ended_within(Pause::SERIES))
                 .filter(|at| written < traces[*at].ended.revision)
         };

@@ -67,7 +67,7 @@ pub fn recorded_release(parts: [&str; 3]) -> Option<&str> {
 }
 
 /// The Helm release and the version that a key names.
-pub fn recorded_version([folder, _, name]: [&str; 3]) -> Option<(&str, u64)> {
+pub(crate) fn recorded_version([folder, _, name]: [&str; 3]) -> Option<(&str, u64)> {
     let (release, version) = name.strip_prefix(RECORD)?.rsplit_once(".v")?;
     ["secrets", "configmaps"].contains(&folder).then_some((release, version.parse().ok()?))
 }

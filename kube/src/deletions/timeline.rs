@@ -147,7 +147,6 @@ impl Timeline {
     }
 
     /// The keys whose newest objects differ from deleted ones, each with the indexes of its traces.
-    #[doc(hidden)]
     pub fn replaced_keys(&self) -> BTreeMap<Box<[u8]>, Vec<usize>> {
         let mut keys = BTreeMap::<_, Vec<_>>::new();
         for (at, trace) in self.traces.iter().enumerate() {
@@ -160,7 +159,6 @@ impl Timeline {
 
     /// Takes the first version of such a key. An object that was created with the old content, and
     /// edited later, is no replacement. One that only got it for a while is.
-    #[doc(hidden)]
     pub fn note_creation(&mut self, traces: &[usize], version: &Version) {
         for at in traces {
             let Some(trace) = self.traces.get_mut(*at) else { continue };
@@ -176,7 +174,6 @@ impl Timeline {
     }
 
     /// The UIDs of those objects, each after that of the deleted one.
-    #[doc(hidden)]
     pub fn restored(&self) -> impl Iterator<Item = (String, String)> {
         let all = self.traces.iter().map(Trace::relations);
         all.filter_map(|own| Some((own.uid.clone(), own.restored_as.clone()?)))
@@ -204,14 +201,12 @@ impl Timeline {
 
     /// The volumes whose disks Kubernetes is trying to destroy, however long ago their claims went.
     /// With a namespace, only those whose claims were in it.
-    #[doc(hidden)]
     pub fn released_volumes(&self, namespace: Option<&str>) -> Vec<&Place> {
         let is_wanted = |(own, _): &&(String, Place)| namespace.is_none_or(|wanted| own == wanted);
         self.released.iter().filter(is_wanted).map(|(_, volume)| volume).collect()
     }
 
     /// How many volumes cannot be read. Whether their disks are at risk is unknown.
-    #[doc(hidden)]
     pub fn unreadable_volumes(&self) -> usize {
         self.unreadable_volumes
     }

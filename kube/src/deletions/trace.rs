@@ -113,9 +113,7 @@ pub struct Trace {
 }
 
 /// What the newest state has of a deleted object.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Fate {
     /// Nothing has its name.
     Missing,
@@ -270,7 +268,6 @@ impl Trace {
     }
 
     /// What has become of it.
-    #[doc(hidden)]
     pub fn fate(&self) -> Fate {
         match self.exists {
             false => Fate::Missing,
@@ -311,7 +308,6 @@ impl Trace {
     }
 
     /// Whether a controller, Helm or a lease may have removed it on purpose.
-    #[doc(hidden)]
     pub fn is_automatic(&self) -> bool {
         let (own, folder) = (self.relations(), &*self.place.folder);
         // No controller makes a claim's files again, and those of a pod's own claim do not last.

@@ -14,9 +14,7 @@ use crate::revert::Controllers;
 use crate::{Object, State};
 
 /// What is to be planned, beside the objects.
-#[doc(hidden)]
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct Request<'a> {
     /// What the operator has allowed.
     pub options: Options,

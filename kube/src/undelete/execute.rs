@@ -280,7 +280,6 @@ impl Plan<'_> {
     ///
     /// # Errors
     /// The first object that is no longer as the plan has seen it, or cannot be read.
-    #[doc(hidden)]
     pub async fn check_needs_again(&self) -> Result<(), String> {
         for step in &self.steps {
             let read = repeated(async || self.read_needs_again(step).await).await;

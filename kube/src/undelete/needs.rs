@@ -163,7 +163,7 @@ impl Planner<'_> {
         let text = match lookup {
             Lookup::Found(present) if !present.is_terminating() => {
                 let reserved = || facts.reserved.get_or_init(|| self.reserved_volumes());
-                let claim = Some((&place, present)).filter(|_| is_claim && !is_mounted);
+                let claim = (is_claim && !is_mounted).then_some((&place, present));
                 let lost = claim.and_then(|claim| self.lost_volume(claim, reserved, facts.live));
                 let Some(volume) = lost else {
                     return Some(Finding::Met(place, Expected::Uid(present.uid().to_owned())));

@@ -177,7 +177,6 @@ impl<'a> Plan<'a> {
     ///
     /// # Errors
     /// The API server does not answer.
-    #[doc(hidden)]
     pub async fn of(
         state: &'a State,
         roots: &[Place],
@@ -206,13 +205,11 @@ impl<'a> Plan<'a> {
     }
 
     /// Whether an object stays that is not the one that was asked for.
-    #[doc(hidden)]
     pub fn keeps_replacements(&self) -> bool {
         self.steps.iter().any(|step| step.kept().is_some() && step.shortfall.is_some())
     }
 
     /// Those of them that get their old content if they are named with `--overwrite`.
-    #[doc(hidden)]
     pub fn replaced(&self) -> impl Iterator<Item = &Place> {
         let is_mendable = |live: &Present| live.untouched.is_none() && live.is_replacement;
         let replaced = self.steps.iter().filter(|step| step.shortfall.is_some());
@@ -220,13 +217,11 @@ impl<'a> Plan<'a> {
     }
 
     /// What the command matches and the cluster lacks, but what returns only by name.
-    #[doc(hidden)]
     pub fn left_out(&self) -> &[Place] {
         &self.left_out
     }
 
     /// What must be undeleted before the blocked workloads can start.
-    #[doc(hidden)]
     pub fn lacking(&self) -> BTreeSet<&Place> {
         self.steps.iter().flat_map(|step| step.lacks.iter().flatten()).collect()
     }

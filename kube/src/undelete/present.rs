@@ -177,7 +177,6 @@ fn compared_content(object: &Object) -> Option<Value> {
 ///
 /// An equal revision alone does not prove that, since a restored etcd gives its revisions out
 /// again. But the API server may add defaults when it reads an object.
-#[doc(hidden)]
 pub fn is_current(stored: &Object, live: &Object) -> bool {
     let is_same = |field: &str| stored.json["metadata"][field] == live.json["metadata"][field];
     let is_same_write = || {

@@ -19,7 +19,7 @@ pub(super) fn ordinal(set: &Object, pod: &str) -> Option<i64> {
 }
 
 /// Whether a claim has a name that this StatefulSet would give it.
-pub fn is_claim_of(set: &Object, claim: &Place) -> bool {
+pub(crate) fn is_claim_of(set: &Object, claim: &Place) -> bool {
     let pod = |prefix: &str| claim.name.strip_prefix(prefix)?.strip_prefix('-');
     claim.folder == CLAIMS
         && claim.namespace == set.namespace()

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 pub(super) use retention::Risk;
 pub(super) use volumes::Binding;
-pub use volumes::volume_of;
+pub(crate) use volumes::volume_of;
 
 use super::live::Live;
 use super::planner::Planner;

@@ -112,7 +112,7 @@ fn any_candidate() -> impl Strategy<Value = Candidate> {
         Candidate {
             timeline,
             quality,
-            unconfirmed: Some(end).filter(|_| tail > 0),
+            unconfirmed: (tail > 0).then_some(end),
             bound: Position::new(end.revision + beyond, index),
             last_entry: (term, end.raft_index),
             preference,

@@ -17,9 +17,11 @@ pub(super) const MAX_TREE_BYTES: usize = 16 << 20;
 /// What a node counts beside its text.
 const NODE_BYTES: usize = 64;
 /// Our errors pass through the parser as text; [`super::syntax`] recognises these.
-pub(super) const TOO_LARGE: &str = "the tree is too large";
-pub(super) const BAD_MERGE: &str = "the merge is invalid";
-pub(super) const BAD_KEY: &str = "the name of a field is invalid";
+const TOO_LARGE: &str = "with its aliases written out, the document is larger than 16 MiB";
+const BAD_MERGE: &str = "<< merges a mapping or a list of mappings, such as <<: *name";
+const BAD_KEY: &str = "the name of a field is missing, or it is a list or a mapping";
+const BARE_TAG: &str = "text that begins with ! needs quotes";
+pub(super) const REFUSALS: [&str; 4] = [TOO_LARGE, BAD_MERGE, BAD_KEY, BARE_TAG];
 
 /// A node of a document. It has no `Debug`, since any text may be a key.
 pub enum Node {
@@ -171,7 +173,7 @@ impl<'de> Visitor<'de> for Build<'_> {
     /// A tag of the author's own is ignored, as in Go. Without a value it was meant as text.
     fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<Node, A::Error> {
         match tagged.variant::<IgnoredAny>()?.1.newtype_variant_seed(self)? {
-            Node::Null => Err(A::Error::custom("a tag without a value")),
+            Node::Null => Err(A::Error::custom(BARE_TAG)),
             node => Ok(node),
         }
     }

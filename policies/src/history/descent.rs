@@ -8,7 +8,6 @@ use super::sample::digest;
 use std::collections::HashMap;
 
 /// The live keys of a state at one revision, as digests.
-#[non_exhaustive]
 #[derive(Debug, Clone)]
 pub struct KeySpace {
     revision: i64,
@@ -25,7 +24,6 @@ struct KeyVersion {
 }
 
 /// How a state is related to an earlier one.
-#[non_exhaustive]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Descent {
     /// It had every earlier key unchanged, and none that was deleted by then.

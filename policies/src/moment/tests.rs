@@ -188,13 +188,13 @@ proptest! {
         let read = |text: &str| {
             Moment::read(text, now, &local, Direction::Back).map(|moment| moment.timestamp())
         };
-        let zoned = at.to_zoned(local.clone());
+        let zoned = at.to_zoned_datetime(local.clone());
         let shown = Moment { at: zoned.clone(), notes: vec![] }.to_string();
         prop_assert_eq!(read(shown.split(" (").next().unwrap()), Ok(at));
         for form in ["%Y-%m-%d %H:%M:%S %:z", "%a, %d %b %Y %H:%M:%S %z", "%FT%T%:z", "@%s"] {
             prop_assert_eq!(read(&zoned.strftime(form).to_string()), Ok(at));
         }
-        let utc = at.to_zoned(TimeZone::UTC);
+        let utc = at.to_zoned_datetime(TimeZone::UTC);
         prop_assert_eq!(read(&utc.strftime("%Y-%m-%d %H:%M:%SZ").to_string()), Ok(at));
         // Without an offset, the local time is the same, and so is the timestamp if that local time
         // is unique.

@@ -87,7 +87,7 @@ pub(super) struct Parts {
 
 /// Converts the text to lower case with single spaces, without quotation marks around it.
 pub(super) fn plain(text: &str) -> String {
-    let text = text.trim_matches(|c: char| c.is_whitespace() || "\"'`\u{feff}".contains(c));
+    let text = text.trim_matches(|c: char| c.is_whitespace() || "\"'`".contains(c));
     let dashes = text.replace(['\u{2212}', '\u{2010}', '\u{2011}', '\u{2013}'], "-");
     dashes.to_lowercase().split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -9,7 +9,7 @@ use super::ChainFacts;
 /// How many of the newest commits are never deleted.
 pub const KEPT_COMMITS: u64 = 256;
 /// Commits younger than this are never deleted, milliseconds.
-pub const KEPT_COMMITS_MS: i64 = 7 * 86_400_000;
+pub(crate) const KEPT_COMMITS_MS: i64 = 7 * 86_400_000;
 
 /// Facts about one existing commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

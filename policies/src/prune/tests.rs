@@ -159,9 +159,9 @@ fn floor_stays_below_what_readers_need() {
     assert_eq!(next_floor(&old, 800, Some(768), START_MS), 800);
     assert_eq!(next_floor(&old[..200], 1, Some(1), START_MS), 1);
     let mut young = old.clone();
-    young[299].time_ms = START_MS - KEPT_COMMITS_MS + 1;
+    young[299].time_ms = START_MS - floor::KEPT_COMMITS_MS + 1;
     assert_eq!(next_floor(&young, 1, Some(768), START_MS), 300);
-    young[299].time_ms = START_MS - KEPT_COMMITS_MS;
+    young[299].time_ms = START_MS - floor::KEPT_COMMITS_MS;
     assert_eq!(next_floor(&young, 1, Some(768), START_MS), 745);
     assert_eq!(next_floor(&[], 3, Some(9), START_MS), 3);
     // An outdated listing does not contain the young commit. So 400, the first number above the old

@@ -41,7 +41,7 @@ pub const LINEAGES: Duration = Duration::from_secs(30 * 86_400);
 
 /// Why a policy was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum PolicyError {
+pub(crate) enum PolicyError {
     /// All counts are zero.
     #[error(
         "retention: keeps nothing; set at least one of last, within, hourly, daily, weekly, \

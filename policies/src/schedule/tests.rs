@@ -79,7 +79,7 @@ proptest! {
                 break;
             }
         }
-        let next = schedule.next_after(from.to_zoned(jiff::tz::TimeZone::UTC).unwrap().timestamp());
+        let next = schedule.next_after(jiff::tz::Offset::UTC.to_timestamp(from).unwrap());
         prop_assert_eq!(
             Zone::utc().wall(next.unwrap()),
             date.at(12, 30, 0, 0),
@@ -190,6 +190,18 @@ fn whole_year_matches_the_model_in_every_zone() {
 fn next(line: &str, zone: &str, after: &str) -> String {
     let schedule = Schedule::parse(line, &zone.parse().unwrap()).unwrap();
     schedule.next_after(after.parse().unwrap()).unwrap().to_string()
+}
+
+#[test]
+fn the_lines_in_the_manual_keep_their_times() {
+    for (line, tick) in [
+        ("0 * * * *", "2026-11-20T13:00:00Z"),
+        ("0 */6 * * *", "2026-11-20T17:00:00Z"),
+        ("30 4 * * *", "2026-11-21T03:30:00Z"),
+        ("0 2 * * 0", "2026-11-22T01:00:00Z"),
+    ] {
+        assert_eq!(next(line, "Europe/Berlin", "2026-11-20T12:00:00Z"), tick, "{line}");
+    }
 }
 
 #[test]
@@ -356,7 +368,6 @@ fn missed_ticks_cause_one_run_at_start() {
     let many = "missed 6 runs since 2026-11-20T07:00:00Z: running once now";
     assert_eq!(reason(due("2026-11-20T06:30:00Z")), many);
     assert!(reason(due("2020-01-01T00:00:00Z")).contains("1000 or more"));
-    // The clock was set back: the next tick by the current clock counts.
     assert_eq!(due("2031-01-01T00:00:00Z"), Decision::WaitUntil(at("2026-11-20T13:00:00Z")));
     let on_time = schedule.due(Some(at("2026-11-20T11:00:00Z")), at("2026-11-20T12:00:00Z"));
     assert_eq!(reason(on_time), "due at 2026-11-20T12:00:00Z");

@@ -96,7 +96,7 @@ impl std::fmt::Display for BumpChoice {
 impl Served {
     /// The same, knowing that this revision was served too.
     #[must_use]
-    pub fn including(self, revision: i64) -> Served {
+    pub(crate) fn including(self, revision: i64) -> Served {
         Served { revision: self.revision.max(revision), ..self }
     }
 

@@ -133,7 +133,7 @@ impl Compaction {
         let replaced = match recent.compacted {
             Some(_) => Some(u64::from(recent.length)).filter(|length| *length > 0),
             None if record.tombstone => Some(self.mean_bytes),
-            None => Some(record.value.len() as u64).filter(|_| content.version != 1),
+            None => (content.version != 1).then_some(record.value.len() as u64),
         };
         let is_dropped = record.tombstone && record.main < compacted;
         for length in replaced.into_iter().chain(is_dropped.then_some(record.value.len() as u64)) {

@@ -116,7 +116,7 @@ impl Export {
     ///
     /// # Errors
     /// See [`ExportError`].
-    pub fn begin_stream(
+    pub(crate) fn begin_stream(
         folder: &Path,
         small: SmallBuckets,
         trim_to: Option<i64>,
@@ -156,7 +156,7 @@ impl Export {
 
     /// Makes it create the missing leases and raise the revision, as a restore does.
     #[must_use]
-    pub fn for_new_cluster(mut self, bump_to: Option<i64>) -> Export {
+    pub(crate) fn for_new_cluster(mut self, bump_to: Option<i64>) -> Export {
         (self.leases, self.bump_to) = (Some(MissingLeases::of(&self.small)), bump_to);
         self
     }
@@ -183,7 +183,7 @@ impl Export {
     ///
     /// # Errors
     /// See [`ExportError`]; `out` may have received a part of the snapshot.
-    pub fn finish_into(mut self, out: &mut dyn Write) -> Result<Exported, ExportError> {
+    pub(crate) fn finish_into(mut self, out: &mut dyn Write) -> Result<Exported, ExportError> {
         let disk = self.complete()?;
         let size = disk.size_bytes()?;
         let digest = digest_of(&disk, size, out)?;

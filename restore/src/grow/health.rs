@@ -15,7 +15,7 @@ use crate::support::text;
 
 /// A member that answered, and the connection to it.
 #[derive(Debug, Clone)]
-pub struct ReachableMember {
+pub(crate) struct ReachableMember {
     name: String,
     pub(super) member: Endpoint,
 }

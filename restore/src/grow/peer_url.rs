@@ -18,7 +18,7 @@ const HEAD_BYTES: u64 = 8 << 10;
 
 /// Whether a member can be reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Reach {
+pub(crate) enum Reach {
     /// It can.
     Confirmed,
     /// It cannot, for this reason.

@@ -148,7 +148,7 @@ impl MemberStart {
     }
 
     /// The flag for the quota, if one is needed.
-    pub fn quota_flag(&self) -> Option<String> {
+    pub(crate) fn quota_flag(&self) -> Option<String> {
         self.quota_bytes.map(|bytes| format!("--quota-backend-bytes={bytes}"))
     }
 

@@ -27,7 +27,7 @@ use crate::member::check::{OpenError, hashkv_of, open_database};
 use crate::member::plan::{Joining, RestorePlan};
 use crate::member::swap::{DurableOps, Place, Recovered, SwapError, Workspace, recover};
 use crate::read::fetch::{FetchError, blocking};
-pub use crate::read::state::source_hash;
+pub(crate) use crate::read::state::source_hash;
 use crate::read::state::{Copied, StateReader};
 use crate::support::shell::shell_line;
 use crate::support::{label, text};

@@ -145,7 +145,7 @@ impl Workspace {
     ///
     /// # Errors
     /// See [`SwapError`].
-    pub fn discard(self, ops: &mut dyn DirectoryOps) -> Result<(), SwapError> {
+    pub(crate) fn discard(self, ops: &mut dyn DirectoryOps) -> Result<(), SwapError> {
         drop(self._lock);
         recover(&self.place, ops).map(|_| ())
     }

@@ -94,7 +94,7 @@ impl Command {
     ///
     /// # Errors
     /// It is no YAML or JSON.
-    pub fn of_pod(manifest: &[u8]) -> Result<Vec<Command>, String> {
+    pub(crate) fn of_pod(manifest: &[u8]) -> Result<Vec<Command>, String> {
         let pod = read_document(manifest).map_err(|error| error.to_string())?;
         let spec = pod.root.field("spec");
         let text = |node: &Node| node.scalar().unwrap_or_default().to_owned();
@@ -214,7 +214,7 @@ impl Command {
     }
 
     /// Translates a path in the container to the host, using the mount with the longest match.
-    pub fn host_path(&self, path: &str) -> PathBuf {
+    pub(crate) fn host_path(&self, path: &str) -> PathBuf {
         let path = Path::new(path);
         let below = self.mounts.iter().filter_map(|(inside, outside)| {
             let rest = path.strip_prefix(inside).ok()?;

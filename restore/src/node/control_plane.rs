@@ -20,8 +20,5 @@ pub(crate) mod redaction;
 mod secrets;
 pub mod unit;
 
-/// The released name of [`identity`].
-pub use identity as succession;
-
 #[cfg(test)]
 pub(crate) mod tests;

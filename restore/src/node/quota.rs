@@ -8,7 +8,6 @@ use crate::node::EtcdManifest;
 use crate::support::text;
 
 /// etcd's quota without `--quota-backend-bytes`.
-#[doc(hidden)]
 pub const DEFAULT_BYTES: u64 = 2 << 30;
 
 /// The quota under which the restored member will probably run.

@@ -23,7 +23,8 @@ use tokio::process::{Child, Command};
 use tokio::time::{Instant, timeout};
 
 pub(crate) use listens::CLIENT_SOCKET;
-pub use listens::{Listens, Ports, Sockets, UNREACHABLE_URL};
+pub(crate) use listens::UNREACHABLE_URL;
+pub use listens::{Listens, Ports, Sockets};
 pub use program::ServerProgram;
 pub(crate) use watchdog::Watchdog;
 

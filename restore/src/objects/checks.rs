@@ -22,7 +22,6 @@ impl Search<'_> {
     /// took only a part. The newest state then stays the choice.
     ///
     /// Also gives the newest state, if it was read or an overwrite needs it.
-    #[doc(hidden)]
     pub async fn follow_reused_names(
         &self,
         choice: Choice,

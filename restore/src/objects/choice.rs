@@ -74,7 +74,7 @@ pub struct Choice {
 }
 
 /// The options that name the period of some writes.
-pub fn period_options(marks: impl IntoIterator<Item = Mark>) -> Vec<String> {
+pub(crate) fn period_options(marks: impl IntoIterator<Item = Mark>) -> Vec<String> {
     let (period, time) =
         (Period::reaching(marks), |ms: i64| text::time(ms.max(1)).replace(' ', "T"));
     vec!["--since".to_owned(), time(period.since_ms), "--until".to_owned(), time(period.until_ms)]
@@ -87,7 +87,6 @@ fn unplanned<'t>(traces: &'t [Trace], plan: &Plan<'_>) -> Vec<&'t Trace> {
 
 impl Choice {
     /// What a plan is made with. `newest` is the backup's newest state.
-    #[doc(hidden)]
     pub fn request<'a>(&self, options: Options, newest: Option<&'a State>) -> Request<'a> {
         let mut request = Request::default();
         (request.options, request.newest) = (options, newest);
@@ -129,7 +128,6 @@ impl Choice {
     }
 
     /// Says what went around the same time, and is neither in a plan nor in that of a period.
-    #[doc(hidden)]
     pub fn nearby_by_name(&self, plan: &Plan<'_>) -> Option<String> {
         let others = unplanned(&self.unnamed, plan);
         Some(format!(
@@ -142,7 +140,6 @@ impl Choice {
 
     /// The named objects that a plan keeps, although they have replaced deleted ones. It does not
     /// compare them with those.
-    #[doc(hidden)]
     pub fn kept_replacements(&self, plan: &Plan<'_>) -> Vec<&Trace> {
         let is_kept = |trace: &&Trace| {
             let mut steps = plan.steps.iter();
@@ -153,7 +150,6 @@ impl Choice {
 
     /// For the replaced objects that a plan keeps: the words of the commands that give them their
     /// old content. Objects of one namespace and moment share one.
-    #[doc(hidden)]
     pub fn overwrites(&self, plan: &Plan<'_>, past: &Past<'_>) -> Vec<Vec<String>> {
         let planned =
             plan.replaced().map(|place| (place, self.moments.of(place).unwrap_or(self.base)));
@@ -169,7 +165,6 @@ impl Choice {
     }
 
     /// The words of the commands for the objects that a period leaves out and the cluster lacks.
-    #[doc(hidden)]
     pub fn commands_by_name(&self, plan: &Plan<'_>, past: &Past<'_>) -> Vec<Vec<String>> {
         let lacking = BTreeSet::from_iter(plan.left_out());
         let traces = self.left_out.iter().filter(|trace| lacking.contains(&trace.place));

@@ -60,9 +60,7 @@ pub async fn read(past: &Past<'_>, reader: &Reader, since_ms: i64) -> Result<Tim
 }
 
 /// The disks that Kubernetes is about to destroy.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct DisksAtRisk {
     /// How many there are.
     pub count: usize,
@@ -92,7 +90,6 @@ fn released_earlier(volumes: &[&Place]) -> String {
 
 /// Finds those disks, with the deletions since `since_ms` and those that have not ended.
 /// `None`: no claim, volume or namespace was written since `known_ms`, so the last answer holds.
-#[doc(hidden)]
 pub async fn disks_at_risk(
     past: &Past<'_>,
     reader: &Reader,

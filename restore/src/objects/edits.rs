@@ -99,7 +99,6 @@ pub async fn surroundings(
 ///
 /// # Errors
 /// See [`BrowseError`].
-#[doc(hidden)]
 pub async fn with_needs(
     chain: &Chain,
     selected: &Selected,

@@ -11,7 +11,6 @@ use super::point::{self, PointError, Points};
 use super::select::Selected;
 
 /// A store's default state.
-#[non_exhaustive]
 #[derive(Debug, Clone)]
 pub struct DefaultState {
     /// How to read it.

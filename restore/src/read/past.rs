@@ -156,7 +156,7 @@ impl<'a> Past<'a> {
     }
 
     /// Where a search for the last deletion begins.
-    pub fn newest_window(&self) -> Window {
+    pub(crate) fn newest_window(&self) -> Window {
         Window::since(self.end().served.since_ms)
     }
 
@@ -197,7 +197,7 @@ impl<'a> Past<'a> {
     }
 
     /// The options that choose the state before a write.
-    pub fn options_before(&self, write: Mark) -> Vec<String> {
+    pub(crate) fn options_before(&self, write: Mark) -> Vec<String> {
         [revision_before(write), self.earlier_history_options(write)].concat()
     }
 
@@ -208,7 +208,7 @@ impl<'a> Past<'a> {
     }
 
     /// Like [`Past::options_before`], but they also name the history while it is the newest.
-    pub fn pinned_before(&self, write: Mark) -> Vec<String> {
+    pub(crate) fn pinned_before(&self, write: Mark) -> Vec<String> {
         [revision_before(write), self.history_options(write)].concat()
     }
 

@@ -157,7 +157,6 @@ impl StateReader {
     }
 
     /// All buckets except `key`.
-    #[doc(hidden)]
     pub async fn small_buckets(&self) -> Result<SmallBuckets, FetchError> {
         let (mut small, compacted) = (small_buckets(&self.reader).await?, self.compact_revision());
         if compacted > self.reader.entry().compact_revision {
@@ -244,7 +243,7 @@ fn content<'a>(record: &format::Record<'a>) -> Result<KeyValue<'a>, RebuildError
 
 /// The HashKV that a restore of this snapshot must have, if known. There is none if the snapshot
 /// differs from its source because of contested records or records that vanished from the source.
-pub fn source_hash(facts: &Facts) -> Option<HashKv> {
+pub(crate) fn source_hash(facts: &Facts) -> Option<HashKv> {
     if facts.live_sha256.is_empty() && !facts.is_from_log() {
         return None;
     }

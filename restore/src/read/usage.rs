@@ -28,7 +28,6 @@ use crate::support::text;
 
 /// The answer for one state.
 #[derive(Debug, Clone, Default, Serialize)]
-#[non_exhaustive]
 pub struct Usage {
     /// The state's revision.
     pub revision: i64,

@@ -330,24 +330,7 @@ impl Decision {
 ///
 /// # Errors
 /// See [`Refusal`].
-pub fn decide(situation: &Situation, lost: &[String]) -> Result<Decision, Refusal> {
-    decide_from(Origin::Vault, situation, lost)
-}
-
-/// [`decide`], with reasons that name the origin.
-///
-/// # Errors
-/// See [`Refusal`].
-pub fn decide_from(
-    origin: Origin,
-    situation: &Situation,
-    lost: &[String],
-) -> Result<Decision, Refusal> {
-    decide_with(origin, (situation, &Details::default()), lost)
-}
-
-/// [`decide_from`], with what only a survey knows.
-pub(super) fn decide_with(
+pub(super) fn decide(
     origin: Origin,
     (situation, details): (&Situation, &Details),
     lost: &[String],

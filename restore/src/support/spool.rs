@@ -32,7 +32,7 @@ use zeroize::Zeroizing;
 /// block of a 1.2 GB file was decrypted four times, whatever the cache.
 pub const BLOCK_BYTES: usize = 4 << 10;
 /// Blocks that are written and read at once.
-pub const RUN_BLOCKS: usize = 64;
+pub(crate) const RUN_BLOCKS: usize = 64;
 
 const TAG_BYTES: usize = 16;
 /// Bytes of an encrypted block.

@@ -51,14 +51,13 @@ use holdfast_vault::vault::Vault;
 pub use age::DataAge;
 pub use api_server::{Served, run_probe_if_requested};
 pub use audit::{
-    AgedAudit, Audit, Day, DayResult, DrillLog, DrillResult, PastDrill, Period, PeriodError,
-    Stretch, utc_date,
+    Audit, Day, DayResult, DrillLog, DrillResult, PastDrill, Period, PeriodError, Stretch, utc_date,
 };
 pub use census::Objects;
 pub use history::{History, SnapshotTime, stored_reports};
 pub use kubernetes::KubernetesOptions;
 pub use observed::Reports;
-pub use page::{page, page_of_aged_period, page_of_error, page_of_period, recovery_plot};
+pub use page::{page, page_of_error, page_of_period, recovery_plot};
 pub use report::{DrillReport, DrillStep, Failure, Level, NO_CHECKSUM, Recorded};
 
 use crate::node::control_plane::coverage::Coverage;

@@ -157,7 +157,7 @@ pub fn is_refused(records: &[AgentRecord], cluster_id: &str, now_ms: i64) -> boo
 }
 
 /// A problem of the status as an observation. `epoch` is the newest of the log.
-pub fn of_problem(problem: &Problem, status: &Status, epoch: u64) -> Observation {
+pub(crate) fn of_problem(problem: &Problem, status: &Status, epoch: u64) -> Observation {
     let origin = problem.origin.clone().unwrap_or_default();
     let (is_finding, own) = (origin.found_ms > 0, Subject::Agent(origin.agent));
     // Only the log's writer is known to keep its problems up to date.
@@ -206,7 +206,6 @@ pub fn inventory(chain: &Chain, observations: &[Observation]) -> Inventory {
 
 /// The snapshots that a drill or a check has found broken as a whole, with the reason. Reports the
 /// damaged objects to the store's account.
-#[doc(hidden)]
 pub async fn failed_snapshots(
     chain: &Chain,
     now_ms: i64,

@@ -14,11 +14,12 @@ const LONGEST_LOG_AGE_MS: i64 = 1_800_000;
 /// What the nodes promise for a vault. `log_age_ms` is the limit that the log's writer has given.
 pub fn of_policy(chain: &Chain, policy: &Policy, log_age_ms: Option<i64>) -> Promise {
     let recorded_ms = chain.head().revision_log.as_ref().map(|log| log.window_ms);
-    let mut promise = Promise::default();
-    promise.window_ms = recorded_ms.max(policy.window_ms.filter(|_| recorded_ms.is_some()));
     let is_log_due = policy.has_log && recorded_ms.is_some();
-    promise.log_age_ms = log_age_ms.or(is_log_due.then_some(LONGEST_LOG_AGE_MS));
-    promise
+    Promise {
+        window_ms: recorded_ms.max(policy.window_ms.filter(|_| recorded_ms.is_some())),
+        log_age_ms: log_age_ms.or(is_log_due.then_some(LONGEST_LOG_AGE_MS)),
+        ..Promise::default()
+    }
 }
 
 /// The times before the newest state that cannot be restored because of the store, oldest first: a

@@ -30,7 +30,6 @@ use holdfast_vault::status::AgentStatus;
 use holdfast_vault::{StoreError, Vault, care};
 
 use super::accepted::Accepted;
-use super::drill::stored_reports;
 use super::evidence::{Evidence, damaged_objects, inventory};
 use super::objections::unstored_keys;
 use crate::node::control_plane::coverage::Coverage;
@@ -147,7 +146,6 @@ impl Holdings {
     ///
     /// # Errors
     /// It cannot be read, or the keys do not open its newest state.
-    #[doc(hidden)]
     pub async fn of(chain: &Chain) -> Result<Holdings, SnapshotError> {
         Ok(Holdings::with_restorable(chain).await?.0)
     }
@@ -246,13 +244,11 @@ impl Readiness {
 
 impl Findings {
     /// Reads the state of a vault.
-    #[doc(hidden)]
     pub async fn of(vault: &Vault, now_ms: i64) -> Findings {
         Findings::gather_with_nodes(vault, now_ms).await.0
     }
 
     /// Like [`Findings::of`], and also gives the vault's nodes.
-    #[doc(hidden)]
     pub async fn gather_with_nodes(vault: &Vault, now_ms: i64) -> (Findings, Nodes) {
         let chain = vault.chain();
         let not_future = |entry: &&CatalogueEntry| !candidate(entry).is_future(now_ms);
@@ -349,7 +345,6 @@ impl Findings {
     }
 
     /// Adds that a store still needs a key that is not the first in the key file.
-    #[doc(hidden)]
     pub fn add_old_key_problem(&mut self, problem: Option<String>) {
         let failed = |text| Observation::failed(Check::Upkeep, Subject::Cluster, text);
         self.observations.extend(problem.map(failed));
@@ -616,7 +611,6 @@ impl Findings {
     }
 
     /// What an agent has last found in the running etcd; `None`: no agent has looked lately.
-    #[doc(hidden)]
     pub fn care(&self, now_ms: i64) -> Option<care::Report> {
         let status = self.status.as_ref()?;
         // A running agent writes only when its findings change.
@@ -634,14 +628,6 @@ impl Findings {
         let taken_ms = self.newest.as_ref().map_or(now_ms, |newest| candidate(newest).taken_ms);
         now_ms.saturating_sub(taken_ms).max(0)
     }
-}
-
-/// The drills' reports, newest first, back to the last one that passed on the newest state.
-pub async fn last_reports(vault: &Vault) -> Vec<Report> {
-    let mut reports = stored_reports(vault).await;
-    let last = reports.iter().position(|report| report.passed && !report.is_of_older_state);
-    reports.truncate(last.map_or(usize::MAX, |last| last + 1));
-    reports
 }
 
 #[cfg(test)]

@@ -13,7 +13,6 @@ mod fault;
 mod identity;
 mod login;
 mod mark;
-#[doc(hidden)]
 pub mod probe;
 mod roster;
 mod route;
@@ -38,7 +37,6 @@ use crate::etcdserverpb::watch_client::WatchClient;
 use crate::etcdserverpb::{
     Compare, RangeRequest, ResponseHeader, StatusRequest, StatusResponse, TxnRequest,
 };
-use crate::holdfast::records_client::RecordsClient;
 use login::Login;
 use route::Route;
 use std::sync::Arc;
@@ -299,11 +297,6 @@ impl Member {
     pub fn maintenance(&self) -> MaintenanceClient<Transport> {
         MaintenanceClient::new(self.transport.clone())
             .max_decoding_message_size(self.max_message_bytes)
-    }
-
-    /// Holdfast's additions to etcd's API. Other servers answer UNIMPLEMENTED.
-    pub fn records(&self) -> RecordsClient<Transport> {
-        RecordsClient::new(self.transport.clone()).max_decoding_message_size(self.max_message_bytes)
     }
 
     /// Turns a stub's result into one whose error names the call, the endpoint and the next step.

@@ -44,11 +44,6 @@ package! {
 pub mod health {
     include!(concat!(env!("OUT_DIR"), "/grpc.health.v1.rs"));
 }
-/// Holdfast's additions to etcd's API.
-#[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
-pub mod holdfast {
-    include!(concat!(env!("OUT_DIR"), "/holdfast.v1.rs"));
-}
 package! {
     /// Leases, as stored.
     leasepb

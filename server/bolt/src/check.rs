@@ -89,7 +89,6 @@ impl fmt::Display for Fault {
 
 /// What is wrong with a page or with the references to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum FaultKind {
     /// The page cannot be read as what it should be.
     #[error("{0}")]

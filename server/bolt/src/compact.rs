@@ -9,7 +9,6 @@ use crate::source::PageSource;
 
 /// Why a compaction failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum CompactError {
     /// The database cannot be read.
     #[error(transparent)]

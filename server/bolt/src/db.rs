@@ -64,7 +64,7 @@ impl<S: PageSource> Db<S> {
     }
 
     /// Returns the source.
-    pub fn into_source(self) -> S {
+    pub(crate) fn into_source(self) -> S {
         self.source
     }
 

@@ -103,7 +103,6 @@ pub enum DiskOperation {
 
 /// Why an operation on a disk failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum DiskError {
     /// The system reported an error.
     #[error("cannot {operation} {place}: {source}")]

@@ -7,7 +7,6 @@ use crate::layout::MetaDamage;
 
 /// Why a database, or a part of it, cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReadError {
     /// The source reported an error; the file may be undamaged.
     #[error("cannot read {len} bytes at byte {offset} of the database: {source}")]
@@ -59,7 +58,6 @@ pub enum ReadError {
 
 /// What is wrong with a page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Damage {
     /// A reference to a meta page or beyond the high water mark.
     #[error("its number is not in 2..{high_water}")]

@@ -46,7 +46,7 @@ impl FileDisk {
     ///
     /// # Errors
     /// If it cannot be opened or created, or is locked.
-    pub fn open_or_create(path: &Path) -> Result<FileDisk, DiskError> {
+    pub(crate) fn open_or_create(path: &Path) -> Result<FileDisk, DiskError> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true);
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);

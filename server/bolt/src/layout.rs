@@ -58,36 +58,36 @@
 /// Bytes of a page header.
 pub const PAGE_HEADER_BYTES: usize = 16;
 /// Bytes of a branch or leaf element.
-pub const ELEMENT_BYTES: usize = 16;
+pub(crate) const ELEMENT_BYTES: usize = 16;
 /// Bytes of a bucket header in a leaf value.
-pub const BUCKET_HEADER_BYTES: usize = 16;
+pub(crate) const BUCKET_HEADER_BYTES: usize = 16;
 /// Bytes of a meta, without its page header.
-pub const META_BYTES: usize = 64;
+pub(crate) const META_BYTES: usize = 64;
 /// Smallest page size that is tried; bbolt tries from 1 KiB on.
-pub const MIN_PAGE_SIZE: u32 = 1024;
+pub(crate) const MIN_PAGE_SIZE: u32 = 1024;
 /// Largest page size that is tried; bbolt tries up to 16 MiB.
-pub const MAX_PAGE_SIZE: u32 = 16 << 20;
+pub(crate) const MAX_PAGE_SIZE: u32 = 16 << 20;
 /// Largest key in bytes (bbolt `MaxKeySize`).
 pub const MAX_KEY_BYTES: usize = 32_768;
 /// Largest value in bytes (bbolt `MaxValueSize`).
-pub const MAX_VALUE_BYTES: usize = (1 << 31) - 2;
+pub(crate) const MAX_VALUE_BYTES: usize = (1 << 31) - 2;
 /// Most elements the writer puts into a node: bbolt refuses to rewrite one with 0xFFFF.
-pub const MAX_ELEMENTS: usize = 0xFFFE;
+pub(crate) const MAX_ELEMENTS: usize = 0xFFFE;
 /// Freelist page id of a file without a stored freelist.
-pub const FREELIST_NOT_STORED: u64 = u64::MAX;
+pub(crate) const FREELIST_NOT_STORED: u64 = u64::MAX;
 /// Leaf element flag: the value is a bucket header.
-pub const BUCKET_FLAG: u32 = 1;
+pub(crate) const BUCKET_FLAG: u32 = 1;
 /// Most levels of a tree that are followed. A tree of 2^64 keys with two per node has 64.
 pub const MAX_TREE_DEPTH: usize = 64;
 
 /// Page flag of a branch.
 pub const FLAG_BRANCH: u16 = 0x01;
 /// Page flag of a leaf.
-pub const FLAG_LEAF: u16 = 0x02;
+pub(crate) const FLAG_LEAF: u16 = 0x02;
 /// Page flag of a meta.
-pub const FLAG_META: u16 = 0x04;
+pub(crate) const FLAG_META: u16 = 0x04;
 /// Page flag of a freelist.
-pub const FLAG_FREELIST: u16 = 0x10;
+pub(crate) const FLAG_FREELIST: u16 = 0x10;
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
@@ -171,7 +171,6 @@ pub struct Meta {
 
 /// Why 80 bytes are not a valid meta page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum MetaDamage {
     /// The file ends before the meta does.
     #[error("the file ends before this page")]
@@ -250,7 +249,7 @@ impl Meta {
 }
 
 /// Whether a page size is a power of two within the limits.
-pub fn page_size_is_valid(page_size: u32) -> bool {
+pub(crate) fn page_size_is_valid(page_size: u32) -> bool {
     page_size.is_power_of_two() && (MIN_PAGE_SIZE..=MAX_PAGE_SIZE).contains(&page_size)
 }
 

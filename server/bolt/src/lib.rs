@@ -25,6 +25,7 @@ mod db;
 mod disk;
 mod entry;
 mod error;
+#[cfg(feature = "faults")]
 pub mod fault;
 mod file_disk;
 mod freelist;

@@ -34,7 +34,6 @@ pub struct MappedFile {
 
 /// Why a file cannot be mapped.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum MapError {
     /// Opening, locking or mapping failed.
     #[error("cannot map {}: {source}", path.display())]

@@ -79,7 +79,7 @@ impl Alarms {
     /// Raises an alarm for a member. `kind` is the protobuf number. Returns the alarm for the
     /// response and the change to store, which is `None` if the alarm was already raised. NONE
     /// raises nothing.
-    pub fn activate(
+    pub(crate) fn activate(
         &mut self,
         member_id: u64,
         kind: i32,
@@ -94,7 +94,11 @@ impl Alarms {
     }
 
     /// Clears an alarm. Returns `None` if it was not raised.
-    pub fn deactivate(&mut self, member_id: u64, kind: i32) -> Option<(AlarmMember, BucketChange)> {
+    pub(crate) fn deactivate(
+        &mut self,
+        member_id: u64,
+        kind: i32,
+    ) -> Option<(AlarmMember, BucketChange)> {
         let member = AlarmMember { member_id, alarm: kind };
         let was_raised = self.raised.remove(&(kind, member_id));
         let change = BucketChange::delete(buckets::ALARM, member.encode_to_vec());

@@ -26,7 +26,6 @@
 
 mod apply;
 mod check;
-mod der;
 mod error;
 pub mod jwt;
 pub mod options;
@@ -52,9 +51,9 @@ pub use error::{AuthError, RestoreError};
 use spans::Spans;
 
 /// The user that every cluster with authentication has.
-pub const ROOT_USER: &[u8] = b"root";
+pub(crate) const ROOT_USER: &[u8] = b"root";
 /// The role with all permissions.
-pub const ROOT_ROLE: &[u8] = b"root";
+pub(crate) const ROOT_ROLE: &[u8] = b"root";
 /// Key in the bucket `auth`: one byte, 1 if authentication is on.
 const ENABLED_KEY: &[u8] = b"authEnabled";
 /// Key in the bucket `auth`: the auth revision, 8 bytes big-endian.

@@ -44,7 +44,7 @@ pub const CLUSTER: &[u8] = b"cluster";
 /// Members.
 pub const MEMBERS: &[u8] = b"members";
 /// Ids of members that were removed.
-pub const MEMBERS_REMOVED: &[u8] = b"members_removed";
+pub(crate) const MEMBERS_REMOVED: &[u8] = b"members_removed";
 
 /// All buckets that etcd 3.5, 3.6 and 3.7 create, in the order of the root.
 pub const ALL: [&[u8]; 10] =
@@ -81,13 +81,11 @@ pub struct Alarm {
 
 impl SmallBuckets {
     /// Whether authentication is on.
-    #[doc(hidden)]
     pub fn is_auth_enabled(&self) -> bool {
         self.get(AUTH, b"authEnabled") == Some(&[1])
     }
 
     /// The number that each change of users or roles raises. It begins at 1.
-    #[doc(hidden)]
     pub fn auth_revision(&self) -> u64 {
         let stored = self.get(AUTH, b"authRevision").and_then(|bytes| bytes.try_into().ok());
         stored.map_or(1, u64::from_be_bytes).max(1)

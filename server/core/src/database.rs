@@ -13,7 +13,7 @@ use crate::revision::Revision;
 use crate::wire::WireError;
 
 /// The size limit of the small buckets, keys and values. A million leases take 30 MB.
-pub const SMALL_BUCKETS_LIMIT_BYTES: usize = 128 << 20;
+pub(crate) const SMALL_BUCKETS_LIMIT_BYTES: usize = 128 << 20;
 
 /// The file cannot be read as the database of a member.
 #[derive(Debug, thiserror::Error)]

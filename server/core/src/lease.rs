@@ -36,7 +36,7 @@ pub use lifetime::{KeepAlive, TimeToLive};
 pub use restore::OrphanKeys;
 
 /// The longest TTL in seconds (lease/lessor.go: the duration has to fit into nanoseconds).
-pub const MAX_TTL_SECONDS: i64 = 9_000_000_000;
+pub(crate) const MAX_TTL_SECONDS: i64 = 9_000_000_000;
 
 /// Configuration of leases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

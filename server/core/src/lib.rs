@@ -10,7 +10,6 @@ mod bitmap;
 pub mod bootstrap;
 pub mod buckets;
 pub mod change;
-pub mod changes;
 pub mod check;
 pub mod compaction;
 pub mod database;

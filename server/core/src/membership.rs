@@ -105,7 +105,7 @@ pub enum InitialClusterError {
 
 impl Member {
     /// Whether it has ever started. A member publishes its name when it starts.
-    pub fn is_started(&self) -> bool {
+    pub(crate) fn is_started(&self) -> bool {
         !self.name.is_empty()
     }
 
@@ -195,7 +195,7 @@ impl Founding {
     }
 
     /// The ids, ascending.
-    pub fn member_ids(&self) -> Vec<u64> {
+    pub(crate) fn member_ids(&self) -> Vec<u64> {
         self.members.iter().map(|member| member.id).collect()
     }
 

@@ -33,7 +33,7 @@ pub const STORAGE_VERSION: &[u8] = b"storageVersion";
 const RESTORED: &[u8] = b"holdfastRestored";
 
 /// All known keys of the bucket, sorted.
-pub const ALL_KEYS: [&[u8]; 7] = [
+pub(crate) const ALL_KEYS: [&[u8]; 7] = [
     CONF_STATE,
     CONSISTENT_INDEX,
     FINISHED_COMPACT_REV,

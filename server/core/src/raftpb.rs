@@ -223,7 +223,7 @@ impl ConfChange {
 ///
 /// # Errors
 /// Invalid protobuf.
-pub fn decode_conf_state(bytes: &[u8]) -> Result<ConfState, WireError> {
+pub(crate) fn decode_conf_state(bytes: &[u8]) -> Result<ConfState, WireError> {
     let mut reader = Reader::new(bytes);
     let mut out = ConfState::default();
     while let Some((number, field)) = reader.next_field()? {
@@ -240,7 +240,7 @@ pub fn decode_conf_state(bytes: &[u8]) -> Result<ConfState, WireError> {
 }
 
 /// Encodes a ConfState with unpacked lists.
-pub fn encode_conf_state(state: &ConfState) -> Vec<u8> {
+pub(crate) fn encode_conf_state(state: &ConfState) -> Vec<u8> {
     let mut out = Vec::new();
     let lists = [&state.voters, &state.learners, &state.voters_outgoing, &state.learners_next];
     for (number, ids) in (1..).zip(lists) {

@@ -18,9 +18,9 @@ const TOMBSTONE: u8 = b't';
 const SUB_AT: usize = 9;
 
 /// Length of an encoded revision without the tombstone mark.
-pub const REVISION_LEN: usize = 17;
+pub(crate) const REVISION_LEN: usize = 17;
 /// Length of an encoded revision with a tombstone mark.
-pub const TOMBSTONE_LEN: usize = REVISION_LEN + 1;
+pub(crate) const TOMBSTONE_LEN: usize = REVISION_LEN + 1;
 
 /// A position in the history of a store. The main revision counts the writing transactions, the sub
 /// revision counts the records within one, from 0 without gaps. After decoding, neither is

@@ -60,7 +60,6 @@ use database::Database;
 use files::{Files, Located, Place};
 use log::Log;
 use members::Members;
-#[doc(hidden)]
 pub use report::Unconfirmed;
 pub use report::{Doubt, Report, ValueCheck, Verdict};
 
@@ -134,7 +133,6 @@ pub struct Salvaged {
 
 impl Salvaged {
     /// The state without the unconfirmed entries. Its report keeps the counts of the whole.
-    #[doc(hidden)]
     #[must_use]
     pub fn confirmed(&self) -> Salvaged {
         let mut report = self.report.clone();
@@ -213,7 +211,6 @@ pub fn salvage(input: Input) -> Result<Salvaged, SalvageError> {
 ///
 /// # Errors
 /// See [`SalvageError`].
-#[doc(hidden)]
 pub fn salvage_verified(input: Input) -> Result<Salvaged, SalvageError> {
     run(input, true)
 }

@@ -113,7 +113,7 @@ pub fn check_schema<S: PageSource>(db: &Db<S>) -> Findings {
 }
 
 /// Checks all buckets except `key`.
-pub fn check_small(small: &SmallBuckets, out: &mut Findings) {
+pub(crate) fn check_small(small: &SmallBuckets, out: &mut Findings) {
     for name in buckets::ALL.into_iter().filter(|name| *name != buckets::KEY) {
         if !small.contains(name) {
             out.warn(name.escape_ascii(), "the bucket is missing");

@@ -36,7 +36,7 @@ pub const NEWEST_TAKEN_OVER: EtcdVersion = V3_7;
 
 /// The versions in a rebuilt database. `None`: the key is absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TargetVersions {
+pub(crate) struct TargetVersions {
     /// For `meta/storageVersion`.
     pub storage: Option<EtcdVersion>,
     /// For `cluster/clusterVersion`.

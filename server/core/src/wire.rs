@@ -127,7 +127,7 @@ impl<'a> Field<'a> {
     ///
     /// # Errors
     /// Any other wire type, or a value above 32 bits.
-    pub fn as_u32(self, reader: &Reader<'_>) -> Result<u32, WireError> {
+    pub(crate) fn as_u32(self, reader: &Reader<'_>) -> Result<u32, WireError> {
         u32::try_from(self.as_u64(reader)?).map_err(|_| reader.wrong("value above 32 bits"))
     }
 
@@ -174,7 +174,7 @@ pub fn put_u64(out: &mut Vec<u8>, number: u64, value: u64) {
 }
 
 /// Appends a varint field unless it is zero (proto3).
-pub fn put_u64_nonzero(out: &mut Vec<u8>, number: u64, value: u64) {
+pub(crate) fn put_u64_nonzero(out: &mut Vec<u8>, number: u64, value: u64) {
     if value != 0 {
         put_u64(out, number, value);
     }
@@ -188,7 +188,7 @@ pub fn put_bytes(out: &mut Vec<u8>, number: u64, bytes: &[u8]) {
 }
 
 /// Appends a length-delimited field unless it is empty (proto3).
-pub fn put_bytes_nonempty(out: &mut Vec<u8>, number: u64, bytes: &[u8]) {
+pub(crate) fn put_bytes_nonempty(out: &mut Vec<u8>, number: u64, bytes: &[u8]) {
     if !bytes.is_empty() {
         put_bytes(out, number, bytes);
     }

@@ -69,7 +69,7 @@ impl MemberUrl {
     ///
     /// # Errors
     /// Those of [`MemberUrl::parse`].
-    pub fn parse_list(text: &str) -> Result<Vec<MemberUrl>, String> {
+    pub(crate) fn parse_list(text: &str) -> Result<Vec<MemberUrl>, String> {
         let mut urls: Vec<MemberUrl> =
             text.split(',').map(MemberUrl::parse).collect::<Result<_, _>>()?;
         urls.sort_by_key(ToString::to_string);
@@ -105,7 +105,7 @@ impl MemberUrl {
 
     /// This URL with another host.
     #[must_use]
-    pub fn with_host(&self, host: String) -> MemberUrl {
+    pub(crate) fn with_host(&self, host: String) -> MemberUrl {
         MemberUrl { host, ..self.clone() }
     }
 

@@ -218,7 +218,7 @@ impl Config {
     }
 
     /// The default of `--initial-cluster` if only the name is set.
-    pub fn initial_cluster_from_name(&self) -> String {
+    pub(crate) fn initial_cluster_from_name(&self) -> String {
         let name = if self.name.is_empty() { super::check::DEFAULT_NAME } else { &self.name };
         let pairs: Vec<String> =
             self.advertise_peer_urls.iter().map(|url| format!("{name}={url}")).collect();

@@ -397,7 +397,7 @@ fn started(
         })
     });
     Started {
-        services: services(&handle, logger, config.max_receive_bytes()),
+        services: services(&handle, config.max_receive_bytes()),
         member: Arc::new(handle) as Arc<dyn Member>,
         peers,
         hand_over,

@@ -97,7 +97,7 @@ impl CommitThread {
                 CommitOrder::Write(commit, actions) => {
                     let started_at = Instant::now();
                     commit.run()?;
-                    self.metrics.commits.observe_since(started_at);
+                    self.metrics.commits.observe(started_at.elapsed().as_secs_f64());
                     let took = self.database.commit_times();
                     self.metrics.spills.observe(took.spill.as_secs_f64());
                     self.metrics.writes.observe(took.write.as_secs_f64());

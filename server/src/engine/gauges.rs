@@ -36,7 +36,7 @@ impl SyncObserver for WalMetrics {
     }
 
     fn ended(&mut self) {
-        self.syncs.observe_since(self.started_at);
+        self.syncs.observe(self.started_at.elapsed().as_secs_f64());
     }
 
     fn writes(&mut self) {
@@ -45,7 +45,7 @@ impl SyncObserver for WalMetrics {
 
     #[expect(clippy::cast_precision_loss, reason = "Prometheus values are floats")]
     fn wrote(&mut self, size_bytes: usize) {
-        self.writes.observe_since(self.started_at);
+        self.writes.observe(self.started_at.elapsed().as_secs_f64());
         self.written_bytes.add(size_bytes as f64);
     }
 }
@@ -76,10 +76,10 @@ pub(crate) fn register_gauges(handle: &Handle, metrics: &Metrics) {
     metrics.gauge_with("etcd_server_id", &[&id]).set(1.0);
     // These lines have fixed values. They exist for dashboards that expect them.
     metrics.gauge_with("etcd_network_known_peers", &[&id, &id]).set(1.0);
-    metrics.counter_with("etcd_debugging_store_writes_total", &["set"]).add(0);
-    metrics.counter_with("etcd_debugging_store_reads_total", &["getRecursive"]).add(0);
+    metrics.counter_with("etcd_debugging_store_writes_total", &["set"]).inc_by(0);
+    metrics.counter_with("etcd_debugging_store_reads_total", &["getRecursive"]).inc_by(0);
     let (pages, versions) = (metrics.clone(), "etcd_cluster_version");
-    metrics.refresh(Box::new(move || {
+    metrics.refresh(Box::new(move |_| {
         let inner = &member.inner;
         let flag = |on: bool| f64::from(u8::from(on));
         if let Some(version) = member.cluster_version() {
@@ -89,7 +89,7 @@ pub(crate) fn register_gauges(handle: &Handle, metrics: &Metrics) {
             pages.gauge_with(versions, &[minor]).set(1.0);
         }
         has_leader.set(flag(inner.view.leader() != holdfast_core::raft::NOBODY));
-        changes.add(inner.view.leader_changes().saturating_sub(changes.get()));
+        changes.inc_by(inner.view.leader_changes().saturating_sub(changes.get()));
         is_leader.set(flag(inner.view.leads()));
         is_learner.set(flag(member.is_learner()));
         pending.set(inner.waiters.count() as f64);

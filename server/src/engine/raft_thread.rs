@@ -253,7 +253,9 @@ impl RaftThread {
     fn count_late_heartbeats(&self, late: Duration) {
         let followers = self.node.status().progress.len().saturating_sub(1);
         if followers > 0 {
-            self.metrics.counter("etcd_server_heartbeat_send_failures_total").add(followers as u64);
+            self.metrics
+                .counter("etcd_server_heartbeat_send_failures_total")
+                .inc_by(followers as u64);
             let text = "heartbeats were sent late; the disk or the processor is overloaded";
             self.logger.warn(text, &[("exceeded-duration", format!("{late:?}").into())]);
         }

@@ -144,7 +144,7 @@ fn store<T>(
         let syncing = scope.spawn(move || {
             asked.iter().try_for_each(|()| file.sync_data())?;
             let began = Instant::now();
-            file.sync_all().inspect(|()| syncs.observe_since(began))
+            file.sync_all().inspect(|()| syncs.observe(began.elapsed().as_secs_f64()))
         });
         let mut unchecked = STEP_BYTES;
         for chunk in chunks {

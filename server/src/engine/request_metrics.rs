@@ -136,9 +136,9 @@ impl RequestMetrics {
     }
 
     fn count(&self, done: Operations) {
-        self.ranges.add(done.ranges);
-        self.puts.add(done.puts);
-        self.deletes.add(done.deletes);
+        self.ranges.inc_by(done.ranges);
+        self.puts.inc_by(done.puts);
+        self.deletes.inc_by(done.deletes);
         if done.ranges + done.puts + done.deletes > 1 {
             self.txns.inc();
         }

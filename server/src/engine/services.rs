@@ -17,7 +17,6 @@ mod kv;
 mod lease;
 mod lock;
 mod maintenance;
-pub(super) mod records;
 mod watch;
 
 use std::sync::Arc;
@@ -28,7 +27,6 @@ use holdfast_api::etcdserverpb::kv_server::KvServer;
 use holdfast_api::etcdserverpb::lease_server::LeaseServer;
 use holdfast_api::etcdserverpb::maintenance_server::MaintenanceServer;
 use holdfast_api::health::health_server::HealthServer;
-use holdfast_api::holdfast::records_server::RecordsServer;
 use holdfast_api::v3electionpb::election_server::ElectionServer;
 use holdfast_api::v3lockpb::lock_server::LockServer;
 use holdfast_core::auth::Identity;
@@ -36,13 +34,11 @@ use tonic::codec::CompressionEncoding;
 use tonic::service::Routes;
 use tonic::{Request, Status};
 
-use records::RecordsService;
 use watch::WatchService;
 
 use super::handle::Handle;
 use crate::grpc::metadata::Peer;
 use crate::grpc::{HealthService, Services};
-use crate::log::Logger;
 use crate::member::Member;
 
 impl Handle {
@@ -55,7 +51,7 @@ impl Handle {
 
 /// The gRPC services. All of them refuse messages above `most` bytes, compressed or not. Responses
 /// are never compressed: every client that accepts compressed ones accepts plain ones too.
-pub(super) fn services(handle: &Handle, logger: &Logger, most: usize) -> Services {
+pub(super) fn services(handle: &Handle, most: usize) -> Services {
     macro_rules! limited {
         ($server:ident of $service:expr) => {
             $server::new($service)
@@ -63,14 +59,12 @@ pub(super) fn services(handle: &Handle, logger: &Logger, most: usize) -> Service
                 .accept_compressed(CompressionEncoding::Gzip)
         };
     }
-    let records = RecordsService::new(handle.clone(), logger.clone());
     let routes = Routes::new(limited!(KvServer of handle.clone()))
         .add_service(WatchService::new(handle.clone(), most))
         .add_service(limited!(LeaseServer of handle.clone()))
         .add_service(limited!(ClusterServer of handle.clone()))
         .add_service(limited!(AuthServer of handle.clone()))
         .add_service(limited!(MaintenanceServer of handle.clone()))
-        .add_service(limited!(RecordsServer of records))
         .add_service(limited!(LockServer of handle.clone()))
         .add_service(limited!(ElectionServer of handle.clone()))
         .add_service(limited!(HealthServer of HealthService::new(handle.serving())));

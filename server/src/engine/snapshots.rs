@@ -130,13 +130,16 @@ impl Snapshots {
             background.submit(move || {
                 let (began, took) = (Instant::now(), |name| logs.metrics.histogram(name));
                 let data = v2store::encode_membership(&v2);
-                took("etcd_debugging_snap_save_marshalling_duration_seconds").observe_since(began);
+                took("etcd_debugging_snap_save_marshalling_duration_seconds")
+                    .observe(began.elapsed().as_secs_f64());
                 let metadata = SnapshotMetadata { conf_state: conf_state.clone(), index, term };
                 let files = SnapFiles::new(FileSystem, &dir);
                 let encoded_at = Instant::now();
                 let done = files.save(&RaftSnapshot { data: &data, metadata });
-                took("etcd_snap_fsync_duration_seconds").observe_since(encoded_at);
-                took("etcd_debugging_snap_save_total_duration_seconds").observe_since(began);
+                took("etcd_snap_fsync_duration_seconds")
+                    .observe(encoded_at.elapsed().as_secs_f64());
+                took("etcd_debugging_snap_save_total_duration_seconds")
+                    .observe(began.elapsed().as_secs_f64());
                 logs.log_saved(index, done.as_ref().err());
                 if done.is_ok() {
                     let noted = Some(conf_state);

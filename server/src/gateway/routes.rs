@@ -73,11 +73,9 @@ mod tests {
             let path = method_path(&format!("/v3/{route}")).unwrap();
             assert!(methods().find(&path).is_some(), "{service}/{method}");
         }
-        // Upstream has no routes to these either, except for the Records service, which it doesn't
-        // have.
+        // Upstream has no routes to these either.
         let without = |method: &&Method| {
-            let ours = method.service == "holdfast.v1.Records";
-            !ours && method.service != "grpc.health.v1.Health" && method.name != "RangeStream"
+            method.service != "grpc.health.v1.Health" && method.name != "RangeStream"
         };
         for method in methods().list().iter().filter(without) {
             let routed = ROUTES

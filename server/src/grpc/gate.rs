@@ -288,7 +288,7 @@ impl Call {
             Body::new(body.map_frame(move |frame| {
                 if let Some(data) = frame.data_ref() {
                     inner.rpcs.received(method, counter.count(data));
-                    inner.received_bytes.add(data.len() as u64);
+                    inner.received_bytes.inc_by(data.len() as u64);
                     bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
                 }
                 frame
@@ -307,14 +307,14 @@ impl Call {
             let max_bytes = self.inner.config.max_receive_bytes;
             let (request, bytes) = fast_path::receive(request, max_bytes).await?;
             self.inner.rpcs.received(self.method, 1);
-            self.inner.received_bytes.add(bytes);
+            self.inner.received_bytes.inc_by(bytes);
             self.received.store(bytes, Ordering::Relaxed);
             fast_path.answer(self.method, request).await
         });
         match answer.await {
             Ok(frame) => fast_path::response(frame, move |sent| {
                 self.inner.rpcs.sent(self.method, 1);
-                self.inner.sent_bytes.add(sent.len() as u64);
+                self.inner.sent_bytes.inc_by(sent.len() as u64);
                 self.sent = sent.len() as u64;
                 self.end(Code::Ok.into());
             }),
@@ -422,7 +422,7 @@ impl hyper::body::Body for CountedBody {
             if let Some(data) = frame.data_ref() {
                 let messages = this.counter.count(data);
                 this.call.inner.rpcs.sent(this.call.method, messages);
-                this.call.inner.sent_bytes.add(data.len() as u64);
+                this.call.inner.sent_bytes.inc_by(data.len() as u64);
                 this.call.sent += data.len() as u64;
             } else if let Some(trailers) = frame.trailers_ref() {
                 this.early_end = None;

@@ -37,7 +37,7 @@ pub fn token(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// Whether the client requires a leader.
-pub fn wants_leader(headers: &HeaderMap) -> bool {
+pub(crate) fn wants_leader(headers: &HeaderMap) -> bool {
     headers.get(LEADER).is_some_and(|value| value == "true")
 }
 
@@ -56,7 +56,7 @@ pub fn api_version(headers: &HeaderMap) -> Result<&str, Refusal> {
 
 /// The user in a client's certificate. It doesn't count if there is a token, or if the request came
 /// through the gateway, since upstream's gateway calls the member over its own connection.
-pub fn certificate_user<'a>(headers: &HeaderMap, peer: &'a Peer) -> Option<&'a str> {
+pub(crate) fn certificate_user<'a>(headers: &HeaderMap, peer: &'a Peer) -> Option<&'a str> {
     if peer.through_gateway || token(headers).is_some() {
         return None;
     }

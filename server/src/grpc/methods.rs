@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 /// The services that clients may call: upstream's and our Records service.
-const SERVED: [&str; 10] = [
+const SERVED: [&str; 9] = [
     "etcdserverpb.KV",
     "etcdserverpb.Watch",
     "etcdserverpb.Lease",
@@ -15,7 +15,6 @@ const SERVED: [&str; 10] = [
     "v3lockpb.Lock",
     "v3electionpb.Election",
     "grpc.health.v1.Health",
-    "holdfast.v1.Records",
 ];
 
 /// Which side streams.

@@ -6,8 +6,8 @@
 //! - All series exist from the start at zero, as in upstream.
 
 use super::methods::{Method, methods};
-use crate::metrics::{Counter, FamilyKind, Histogram, Metrics, Page};
-use std::sync::atomic::{AtomicU64, Ordering};
+use crate::metrics::{Counter, Histogram, Metrics};
+use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, Opts};
 use std::sync::{Arc, PoisonError, RwLock};
 use tonic::Status;
 
@@ -38,21 +38,15 @@ pub(crate) fn go_error(status: &Status) -> String {
     format!("rpc error: code = {code} desc = {}", status.message())
 }
 
-/// Default bounds of Prometheus histograms, in seconds.
-const BOUNDS: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
-
 /// Counters of one method.
 #[derive(Debug)]
 struct Row {
-    started: AtomicU64,
-    handled: [AtomicU64; CODES.len()],
-    received: AtomicU64,
-    sent: AtomicU64,
+    started: Counter,
+    handled: [Counter; CODES.len()],
+    received: Counter,
+    sent: Counter,
     seconds: Histogram,
 }
-
-/// Selects one counter of a row.
-type Count = fn(&Row) -> &AtomicU64;
 
 /// Counters of all methods. Clones share them.
 #[derive(Debug, Clone)]
@@ -63,17 +57,7 @@ pub struct RpcMetrics {
 impl RpcMetrics {
     /// Creates the counters and adds them to the page of `metrics`.
     pub fn new(metrics: &Metrics, extensive: bool) -> RpcMetrics {
-        let row = |_: &Method| Row {
-            started: AtomicU64::new(0),
-            handled: std::array::from_fn(|_| AtomicU64::new(0)),
-            received: AtomicU64::new(0),
-            sent: AtomicU64::new(0),
-            seconds: Histogram::new(BOUNDS),
-        };
-        let rows: Arc<Vec<Row>> = Arc::new(methods().list().iter().map(row).collect());
-        let of_page = rows.clone();
-        metrics.collect(Box::new(move |page| write(page, &of_page, extensive)));
-        RpcMetrics { rows }
+        RpcMetrics { rows: Arc::new(rows(metrics, extensive).expect("the names are valid")) }
     }
 
     fn row(&self, method: &Method) -> Option<&Row> {
@@ -82,19 +66,19 @@ impl RpcMetrics {
 
     pub(super) fn started(&self, method: &Method) {
         if let Some(row) = self.row(method) {
-            row.started.fetch_add(1, Ordering::Relaxed);
+            row.started.inc();
         }
     }
 
     pub(super) fn received(&self, method: &Method, messages: u64) {
         if let Some(row) = self.row(method) {
-            row.received.fetch_add(messages, Ordering::Relaxed);
+            row.received.inc_by(messages);
         }
     }
 
     pub(super) fn sent(&self, method: &Method, messages: u64) {
         if let Some(row) = self.row(method) {
-            row.sent.fetch_add(messages, Ordering::Relaxed);
+            row.sent.inc_by(messages);
         }
     }
 
@@ -102,7 +86,7 @@ impl RpcMetrics {
         let Some(row) = self.row(method) else { return };
         let code = usize::try_from(code).unwrap_or(2);
         if let Some(count) = row.handled.get(code).or(row.handled.get(2)) {
-            count.fetch_add(1, Ordering::Relaxed);
+            count.inc();
         }
         row.seconds.observe(seconds);
     }
@@ -143,41 +127,33 @@ impl ClientVersions {
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "Prometheus values are floats")]
-fn write(page: &mut Page, rows: &[Row], extensive: bool) {
-    let labels = |method: &'static Method| {
-        [
-            ("grpc_method", method.name.as_str()),
-            ("grpc_service", method.service.as_str()),
-            ("grpc_type", method.shape.name()),
-        ]
+fn rows(metrics: &Metrics, extensive: bool) -> prometheus::Result<Vec<Row>> {
+    const LABELS: [&str; 4] = ["grpc_code", "grpc_method", "grpc_service", "grpc_type"];
+    let counters = |name, help, labels| {
+        let family = IntCounterVec::new(Opts::new(name, help), labels)?;
+        metrics.registry().register(Box::new(family.clone())).map(|()| family)
     };
-    let all = || methods().list().iter().zip(rows);
-    let number = |count: &AtomicU64| count.load(Ordering::Relaxed) as f64;
-    let simple: [(&'static str, &str, Count); 3] = [
-        ("grpc_server_started_total", "Number of calls started.", |row| &row.started),
-        ("grpc_server_msg_received_total", "Number of messages received.", |row| &row.received),
-        ("grpc_server_msg_sent_total", "Number of messages sent.", |row| &row.sent),
-    ];
-    for (name, help, count) in simple {
-        let mut samples = page.family(name, FamilyKind::Counter, help);
-        for (method, row) in all() {
-            samples.sample("", &labels(method), number(count(row)));
-        }
-    }
-    let name = "grpc_server_handled_total";
-    let mut samples = page.family(name, FamilyKind::Counter, "Number of calls completed, by code.");
-    for (method, row) in all() {
-        for (code, count) in CODES.iter().zip(&row.handled) {
-            let [name, service, shape] = labels(method);
-            samples.sample("", &[("grpc_code", code), name, service, shape], number(count));
-        }
-    }
+    let of_method = &LABELS[1..];
+    let started = counters("grpc_server_started_total", "Number of calls started.", of_method)?;
+    let received =
+        counters("grpc_server_msg_received_total", "Number of messages received.", of_method)?;
+    let sent = counters("grpc_server_msg_sent_total", "Number of messages sent.", of_method)?;
+    let handled =
+        counters("grpc_server_handled_total", "Number of calls completed, by code.", &LABELS)?;
+    let options = HistogramOpts::new("grpc_server_handling_seconds", "Seconds per call.");
+    let seconds = HistogramVec::new(options, of_method)?;
     if extensive {
-        let name = "grpc_server_handling_seconds";
-        let mut samples = page.family(name, FamilyKind::Histogram(BOUNDS), "Seconds per call.");
-        for (method, row) in all() {
-            row.seconds.write(&mut samples, &labels(method));
-        }
+        metrics.registry().register(Box::new(seconds.clone()))?;
     }
+    let row = |method: &Method| {
+        let labels @ [name, service, shape] = [&method.name, &method.service, method.shape.name()];
+        Row {
+            started: started.with_label_values(&labels),
+            handled: CODES.map(|code| handled.with_label_values(&[code, name, service, shape])),
+            received: received.with_label_values(&labels),
+            sent: sent.with_label_values(&labels),
+            seconds: seconds.with_label_values(&labels),
+        }
+    };
+    Ok(methods().list().iter().map(row).collect())
 }

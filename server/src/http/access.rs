@@ -25,12 +25,12 @@ impl Access {
     }
 
     /// Whether a request without TLS may use this host name.
-    pub fn allows_host(&self, host: &str) -> bool {
+    pub(crate) fn allows_host(&self, host: &str) -> bool {
         allows(&self.hosts, host)
     }
 
     /// Adds the CORS headers for an allowed origin.
-    pub fn add_cors_headers(&self, origin: Option<&HeaderValue>, headers: &mut HeaderMap) {
+    pub(crate) fn add_cors_headers(&self, origin: Option<&HeaderValue>, headers: &mut HeaderMap) {
         let allowed = if allows(&self.origins, "*") {
             HeaderValue::from_static("*")
         } else {

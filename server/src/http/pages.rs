@@ -103,7 +103,7 @@ impl Pages {
     }
 
     /// Handles a request to a metrics listener.
-    pub async fn answer_metrics(&self, request: Request<Body>) -> Response<Body> {
+    pub(crate) async fn answer_metrics(&self, request: Request<Body>) -> Response<Body> {
         let request = request.map(|_| ());
         match request.uri().path() {
             "/metrics" => self.metrics_page(),

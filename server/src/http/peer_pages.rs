@@ -41,7 +41,8 @@ impl PeerPages {
             "/version" => return version_page(&*self.member),
             "/members" => page(json_kind, self.members()),
             "/raft/probing" => {
-                let now = jiff::Zoned::now().strftime("%Y-%m-%dT%H:%M:%S.%9f%:z").to_string();
+                let now =
+                    jiff::ZonedDateTime::now().strftime("%Y-%m-%dT%H:%M:%S.%9f%:z").to_string();
                 return page(json_kind, json!({ "OK": true, "Now": now }).to_string() + "\n");
             }
             _ => page(

@@ -10,7 +10,7 @@ pub(super) struct Line<'a> {
     pub(super) message: &'a str,
     pub(super) fields: &'a [Field<'a>],
     pub(super) caller: &'static Location<'static>,
-    pub(super) at: jiff::Zoned,
+    pub(super) at: jiff::ZonedDateTime,
 }
 
 impl Line<'_> {

@@ -5,33 +5,34 @@
 /// The member serves clients. Upstream's test suites wait for this line.
 pub const READY: &str = "ready to serve client requests";
 /// A client listener serves without TLS.
-pub const SERVING_INSECURELY: &str =
+pub(crate) const SERVING_INSECURELY: &str =
     "serving client traffic insecurely; this is strongly discouraged!";
 /// A client listener serves with TLS.
-pub const SERVING_SECURELY: &str = "serving client traffic securely";
+pub(crate) const SERVING_SECURELY: &str = "serving client traffic securely";
 /// The peer listener serves.
-pub const SERVING_PEERS: &str = "serving peer traffic";
+pub(crate) const SERVING_PEERS: &str = "serving peer traffic";
 /// A listener for metrics serves.
-pub const SERVING_METRICS: &str = "serving metrics";
+pub(crate) const SERVING_METRICS: &str = "serving metrics";
 /// A TLS handshake with a client failed.
-pub const REJECTED_CLIENT: &str = "rejected connection on client endpoint";
+pub(crate) const REJECTED_CLIENT: &str = "rejected connection on client endpoint";
 /// A TLS handshake with a peer failed.
-pub const REJECTED_PEER: &str = "rejected connection on peer endpoint";
+pub(crate) const REJECTED_PEER: &str = "rejected connection on peer endpoint";
 /// The configuration is invalid.
-pub const BAD_FLAGS: &str = "failed to verify flags";
+pub(crate) const BAD_FLAGS: &str = "failed to verify flags";
 /// gRPC and HTTP share one port.
-pub const ONE_PORT: &str =
+pub(crate) const ONE_PORT: &str =
     "Running http and grpc server on single port. This is not recommended for production.";
 /// The member has the default name.
-pub const DEFAULT_NAME: &str = "it isn't recommended to use default name, please set a value for --name. \
+pub(crate) const DEFAULT_NAME: &str = "it isn't recommended to use default name, please set a value for --name. \
     Note that etcd might run into issue when multiple members have the same default name";
 /// A request was slow.
-pub const REQUEST_STATS: &str = "request stats";
+pub(crate) const REQUEST_STATS: &str = "request stats";
 /// An entry or a read was slow.
-pub const SLOW_APPLY: &str = "apply request took too long";
+pub(crate) const SLOW_APPLY: &str = "apply request took too long";
 /// The whole configuration, logged once at start.
-pub const STARTING: &str = "starting an etcd server";
+pub(crate) const STARTING: &str = "starting an etcd server";
 /// The process received a signal.
-pub const SIGNAL: &str = "received signal; shutting down";
+pub(crate) const SIGNAL: &str = "received signal; shutting down";
 /// The configuration comes from a file.
-pub const CONFIG_FILE: &str = "loaded server configuration, other configuration command line flags and environment variables will be ignored if provided";
+pub(crate) const CONFIG_FILE: &str = "loaded server configuration, other configuration command \
+    line flags and environment variables will be ignored if provided";

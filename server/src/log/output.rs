@@ -143,9 +143,9 @@ impl LogFile {
 
     fn rotate(&mut self, rotation: Rotation) -> std::io::Result<()> {
         let now = if rotation.localtime {
-            jiff::Zoned::now()
+            jiff::ZonedDateTime::now()
         } else {
-            jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC)
+            jiff::Timestamp::now().to_zoned_datetime(jiff::tz::TimeZone::UTC)
         };
         let stem = self.path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         let end = self.path.extension().map(|end| format!(".{}", end.to_string_lossy()));

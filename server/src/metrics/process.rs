@@ -4,33 +4,34 @@
 //! threads, memory, and tasks as goroutines. Values that only a Go runtime has are 0, and their
 //! help says so.
 
-use super::{FamilyKind, Metrics, Page};
+use super::Metrics;
+use prometheus::proto::{LabelPair, Metric, MetricFamily, MetricType};
 use std::fs;
 
 /// Clock ticks per second in /proc; always 100 for user programs on Linux.
 const TICKS: f64 = 100.0;
 /// Metrics that only a Go runtime has; always 0.
-const GO_RUNTIME_ONLY: [(&str, FamilyKind); 20] = [
-    ("go_gc_gogc_percent", FamilyKind::Gauge),
-    ("go_gc_gomemlimit_bytes", FamilyKind::Gauge),
-    ("go_memstats_alloc_bytes_total", FamilyKind::Counter),
-    ("go_memstats_buck_hash_sys_bytes", FamilyKind::Gauge),
-    ("go_memstats_frees_total", FamilyKind::Counter),
-    ("go_memstats_gc_sys_bytes", FamilyKind::Gauge),
-    ("go_memstats_heap_idle_bytes", FamilyKind::Gauge),
-    ("go_memstats_heap_objects", FamilyKind::Gauge),
-    ("go_memstats_heap_released_bytes", FamilyKind::Gauge),
-    ("go_memstats_heap_sys_bytes", FamilyKind::Gauge),
-    ("go_memstats_last_gc_time_seconds", FamilyKind::Gauge),
-    ("go_memstats_mallocs_total", FamilyKind::Counter),
-    ("go_memstats_mcache_inuse_bytes", FamilyKind::Gauge),
-    ("go_memstats_mcache_sys_bytes", FamilyKind::Gauge),
-    ("go_memstats_mspan_inuse_bytes", FamilyKind::Gauge),
-    ("go_memstats_mspan_sys_bytes", FamilyKind::Gauge),
-    ("go_memstats_next_gc_bytes", FamilyKind::Gauge),
-    ("go_memstats_other_sys_bytes", FamilyKind::Gauge),
-    ("go_memstats_stack_inuse_bytes", FamilyKind::Gauge),
-    ("go_memstats_stack_sys_bytes", FamilyKind::Gauge),
+const GO_RUNTIME_ONLY: [(&str, MetricType); 20] = [
+    ("go_gc_gogc_percent", MetricType::GAUGE),
+    ("go_gc_gomemlimit_bytes", MetricType::GAUGE),
+    ("go_memstats_alloc_bytes_total", MetricType::COUNTER),
+    ("go_memstats_buck_hash_sys_bytes", MetricType::GAUGE),
+    ("go_memstats_frees_total", MetricType::COUNTER),
+    ("go_memstats_gc_sys_bytes", MetricType::GAUGE),
+    ("go_memstats_heap_idle_bytes", MetricType::GAUGE),
+    ("go_memstats_heap_objects", MetricType::GAUGE),
+    ("go_memstats_heap_released_bytes", MetricType::GAUGE),
+    ("go_memstats_heap_sys_bytes", MetricType::GAUGE),
+    ("go_memstats_last_gc_time_seconds", MetricType::GAUGE),
+    ("go_memstats_mallocs_total", MetricType::COUNTER),
+    ("go_memstats_mcache_inuse_bytes", MetricType::GAUGE),
+    ("go_memstats_mcache_sys_bytes", MetricType::GAUGE),
+    ("go_memstats_mspan_inuse_bytes", MetricType::GAUGE),
+    ("go_memstats_mspan_sys_bytes", MetricType::GAUGE),
+    ("go_memstats_next_gc_bytes", MetricType::GAUGE),
+    ("go_memstats_other_sys_bytes", MetricType::GAUGE),
+    ("go_memstats_stack_inuse_bytes", MetricType::GAUGE),
+    ("go_memstats_stack_sys_bytes", MetricType::GAUGE),
 ];
 
 /// Numbers from the tokio runtime.
@@ -44,8 +45,8 @@ pub struct Runtime {
 
 impl Metrics {
     /// Adds the process's metrics to the page; `runtime` is called each time.
-    pub fn watch_process(&self, runtime: impl Fn() -> Runtime + Send + Sync + 'static) {
-        self.collect(Box::new(move |page| {
+    pub(crate) fn watch_process(&self, runtime: impl Fn() -> Runtime + Send + Sync + 'static) {
+        self.refresh(Box::new(move |page| {
             write_process(page);
             write_runtime(page, runtime());
         }));
@@ -53,9 +54,9 @@ impl Metrics {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "Prometheus values are floats")]
-fn write_process(page: &mut Page) {
+fn write_process(page: &mut Vec<MetricFamily>) {
     let mut gauge = |name, help: &str, value: f64| {
-        page.family(name, FamilyKind::Gauge, help).sample("", &[], value);
+        page.push(family(name, MetricType::GAUGE, help, value));
     };
     let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
     let limit = |name: &str| {
@@ -90,7 +91,7 @@ fn write_process(page: &mut Page) {
     );
     let cpu = (field(14) + field(15)) / TICKS;
     let mut counter = |name, help: &str, value: f64| {
-        page.family(name, FamilyKind::Counter, help).sample("", &[], value);
+        page.push(family(name, MetricType::COUNTER, help, value));
     };
     counter("process_cpu_seconds_total", "CPU time in seconds.", cpu);
     let (received, sent) = network();
@@ -111,7 +112,7 @@ fn network() -> (f64, f64) {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "Prometheus values are floats")]
-fn write_runtime(page: &mut Page, runtime: Runtime) {
+fn write_runtime(page: &mut Vec<MetricFamily>, runtime: Runtime) {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let of = |name: &str| {
         let line = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
@@ -131,20 +132,33 @@ fn write_runtime(page: &mut Page, runtime: Runtime) {
         ("go_memstats_heap_inuse_bytes", "Anonymous resident memory in bytes.", anonymous),
         ("go_memstats_sys_bytes", "Data segments of the process in bytes.", of("VmData") * 1024.0),
     ] {
-        page.family(name, FamilyKind::Gauge, help).sample("", &[], value);
+        page.push(family(name, MetricType::GAUGE, help, value));
     }
     for (name, kind) in GO_RUNTIME_ONLY {
-        page.family(name, kind, "Always 0: there is no Go runtime.").sample("", &[], 0.0);
+        page.push(family(name, kind, "Always 0: there is no Go runtime.", 0.0));
     }
     let help = "Always 0: there is no garbage collector.";
-    let mut pauses = page.family("go_gc_duration_seconds", FamilyKind::Summary, help);
-    pauses.sample("_sum", &[], 0.0);
-    pauses.sample("_count", &[], 0.0);
-    let version = crate::version::RUNTIME;
-    let mut info = page.family(
-        "go_info",
-        FamilyKind::Gauge,
-        "Go version; none, this server is written in Rust.",
-    );
-    info.sample("", &[("version", version)], 1.0);
+    page.push(family("go_gc_duration_seconds", MetricType::SUMMARY, help, 0.0));
+    let help = "Go version; none, this server is written in Rust.";
+    let (mut info, mut version) =
+        (family("go_info", MetricType::GAUGE, help, 1.0), LabelPair::default());
+    version.set_name("version".to_owned());
+    version.set_value(crate::version::RUNTIME.to_owned());
+    info.mut_metric()[0].set_label(vec![version]);
+    page.push(info);
+}
+
+/// A family with one sample. A summary stays empty.
+fn family(name: &str, kind: MetricType, help: &str, value: f64) -> MetricFamily {
+    let (mut family, mut sample) = (MetricFamily::default(), Metric::default());
+    let (mut gauge, mut counter) = (sample.get_gauge().clone(), sample.get_counter().clone());
+    gauge.set_value(value);
+    counter.set_value(value);
+    sample.set_gauge(gauge);
+    sample.set_counter(counter);
+    family.set_name(name.to_owned());
+    family.set_help(help.to_owned());
+    family.set_field_type(kind);
+    family.set_metric(vec![sample]);
+    family
 }

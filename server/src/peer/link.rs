@@ -38,7 +38,6 @@ struct LinkState {
 }
 
 /// A peer's series on the metrics page.
-#[derive(Default)]
 pub(super) struct LinkMetrics {
     pub(super) sent_bytes: Counter,
     pub(super) received_bytes: Counter,
@@ -72,17 +71,17 @@ impl Link {
     ) -> (Link, mpsc::Receiver<Message>) {
         let (pipeline, to_post) = mpsc::channel(PIPELINE_MESSAGES);
         let (page, own, peer) = (&local.metrics, hex(local.id), hex(id));
-        let metrics = match is_member {
-            false => LinkMetrics::default(),
-            true => LinkMetrics {
-                sent_bytes: page.counter_with("etcd_network_peer_sent_bytes_total", &[&peer]),
-                received_bytes: page
-                    .counter_with("etcd_network_peer_received_bytes_total", &[&peer]),
-                round_trip: page
-                    .histogram_with("etcd_network_peer_round_trip_time_seconds", &[&peer]),
-                known: page.gauge_with("etcd_network_known_peers", &[&own, &peer]),
-                active: page.gauge_with("etcd_network_active_peers", &[&own, &peer]),
-            },
+        // Only members are on the page.
+        let shown = |name| if is_member { name } else { "" };
+        let counter = |name| page.counter_with(shown(name), &[&peer]);
+        let gauge = |name| page.gauge_with(shown(name), &[&own, &peer]);
+        let metrics = LinkMetrics {
+            sent_bytes: counter("etcd_network_peer_sent_bytes_total"),
+            received_bytes: counter("etcd_network_peer_received_bytes_total"),
+            round_trip: page
+                .histogram_with(shown("etcd_network_peer_round_trip_time_seconds"), &[&peer]),
+            known: gauge("etcd_network_known_peers"),
+            active: gauge("etcd_network_active_peers"),
         };
         metrics.known.set(1.0);
         let state = Mutex::new(LinkState { urls, ..LinkState::default() });

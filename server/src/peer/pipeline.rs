@@ -26,7 +26,7 @@ pub(super) async fn keep_posting(link: Arc<Link>, mut queue: Receiver<Message>) 
         let response = local.client.call(&url, &call).await;
         let bytes = std::mem::take(&mut call.body).len();
         match response.and_then(|it| local.check_response(it.status(), it.headers(), it.body())) {
-            Ok(()) => link.metrics.sent_bytes.add(bytes as u64),
+            Ok(()) => link.metrics.sent_bytes.inc_by(bytes as u64),
             Err(error) => {
                 link.failed(&url, &error);
                 link.count("etcd_network_peer_sent_failures_total");
@@ -42,7 +42,7 @@ pub(super) async fn keep_posting(link: Arc<Link>, mut queue: Receiver<Message>) 
 pub(super) async fn receive(link: &Link, body: Body) -> Result<()> {
     let local = &link.local;
     let bytes = within(local.read_timeout, read_body(body, local.max_message_bytes)).await?;
-    link.metrics.received_bytes.add(bytes.len() as u64);
+    link.metrics.received_bytes.inc_by(bytes.len() as u64);
     local.deliver(link.id, parse_message(bytes).map_err(Error::other)?).await?;
     link.succeeded();
     Ok(())

@@ -47,7 +47,7 @@ pub(super) async fn send(link: Arc<Link>, message: Message, database: ReadTx<Fil
     link.local
         .metrics
         .histogram("etcd_disk_backend_snapshot_duration_seconds")
-        .observe_since(began);
+        .observe(began.elapsed().as_secs_f64());
     match &outcome {
         Ok(()) => logger.info("sent database snapshot", &fields),
         Err(error) => {
@@ -83,7 +83,7 @@ async fn post(link: &Link, message: Message, database: ReadTx<FilePages>) -> Res
     let (head, mut body) = response.into_parts();
     let text = next_chunk(&mut body, STALL).await?.unwrap_or_default();
     local.check_response(head.status, &head.headers, &text)?;
-    link.metrics.sent_bytes.add(size);
+    link.metrics.sent_bytes.inc_by(size);
     Ok(())
 }
 
@@ -134,7 +134,7 @@ pub(super) async fn receive(link: &Link, mut body: Body) -> Result<()> {
             std::iter::from_fn(|| runtime.block_on(next_chunk(&mut body, STALL)).transpose());
         let chunks = std::iter::once(Ok(decoder.into_rest())).chain(rest);
         let count =
-            |chunk: &Result<Bytes>| received.add(chunk.as_ref().map_or(0, Bytes::len) as u64);
+            |chunk: &Result<Bytes>| received.inc_by(chunk.as_ref().map_or(0, Bytes::len) as u64);
         local.recipient.snapshot(message, &mut chunks.inspect(count))
     });
     measured(link, "receive", async { storing.await? }).await

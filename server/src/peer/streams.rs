@@ -43,7 +43,7 @@ pub(super) fn write(link: &Link, kind: StreamKind) -> Body {
         {
             encoder.message(message, &mut out);
         }
-        sent.add(out.len() as u64);
+        sent.inc_by(out.len() as u64);
         Some((Ok::<_, Infallible>(Frame::data(Bytes::from(out))), (queue, encoder, sent)))
     });
     Body::new(StreamBody::new(frames))
@@ -84,7 +84,7 @@ async fn read(link: &Link, kind: StreamKind, url: &str, call: &Call<'_>) -> Resu
         }
         let chunk = next_chunk(&mut body, local.read_timeout).await?;
         let chunk = chunk.ok_or_else(|| Error::other("the peer ended the stream"))?;
-        link.metrics.received_bytes.add(chunk.len() as u64);
+        link.metrics.received_bytes.inc_by(chunk.len() as u64);
         decoder.push(&chunk);
     }
 }

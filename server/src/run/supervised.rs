@@ -126,7 +126,6 @@ impl Standby {
     ///
     /// # Errors
     /// See [`ListenError`].
-    #[doc(hidden)]
     pub async fn with_metrics(
         config: &Config,
         supervisor: &Arc<dyn Supervisor>,
@@ -171,7 +170,6 @@ pub struct Peers(PeerClient);
 
 impl Peers {
     /// The same client with another time limit for each request.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Peers {
         Peers(self.0.with_timeout(timeout))
@@ -181,7 +179,6 @@ impl Peers {
     ///
     /// # Errors
     /// There is no answer, or the member does not have that revision.
-    #[doc(hidden)]
     pub async fn hashkv(
         &self,
         urls: &[String],

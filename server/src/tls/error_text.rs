@@ -3,7 +3,7 @@
 use tokio_rustls::rustls::{AlertDescription, CertificateError, Error, PeerIncompatible};
 
 /// The text for a failed handshake, and whether the client just disconnected.
-pub fn go_error_text(error: &std::io::Error) -> (String, bool) {
+pub(crate) fn go_error_text(error: &std::io::Error) -> (String, bool) {
     if error.kind() == std::io::ErrorKind::UnexpectedEof {
         return ("EOF".to_owned(), true);
     }

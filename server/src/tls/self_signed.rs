@@ -50,7 +50,7 @@ fn pair(urls: &[MemberUrl], years: u32) -> Result<(String, String), String> {
     let mut params = CertificateParams::new(hosts).map_err(|error| error.to_string())?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, "etcd");
-    let today = jiff::Zoned::now().date();
+    let today = jiff::ZonedDateTime::now().date();
     let last = today
         .checked_add(jiff::Span::new().days(i64::from(years.min(1_000)) * 365))
         .map_err(|error| error.to_string())?;

@@ -91,7 +91,7 @@ pub(super) async fn run(arguments: &DiffArguments, outcome: &Outcome) -> anyhow:
                 write!(out, "--- {name} @{a}\n+++ {name} @{b} ({word})\n{text}")?;
             }
             (Output::Json, name_only) => {
-                let text = Some(text).filter(|_| !name_only);
+                let text = (!name_only).then_some(text);
                 bytes += text.as_ref().map_or(0, String::len);
                 ensure!(
                     bytes <= MAX_JSON_DIFF_BYTES,

@@ -35,7 +35,7 @@ pub(crate) struct PruneArguments {
     #[command(flatten)]
     keep: KeepArguments,
     /// Print the plan without changing anything; read access is enough
-    #[arg(long = "dry-run", aliases = ["plan", "plan-only"])]
+    #[arg(long = "dry-run")]
     plan_only: bool,
     /// How long unneeded objects are kept before they are deleted, such as 6h, or 0s on a full
     /// disk; a running restore that takes longer fails [default: the agent's setting, else 72h]

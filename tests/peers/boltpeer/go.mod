@@ -1,6 +1,6 @@
 module holdfast.invalid/bolt-peer
 
-go 1.24.0
+go 1.27
 
 require go.etcd.io/bbolt v1.4.3
 

@@ -1,6 +1,6 @@
 module holdfast.invalid/kms-plugin-ref
 
-go 1.24.0
+go 1.27
 
 require k8s.io/kms v0.34.4
 

@@ -1,6 +1,6 @@
 module holdfast.invalid/raft-scripts
 
-go 1.24
+go 1.27
 
 require (
 	github.com/cockroachdb/datadriven v1.0.3

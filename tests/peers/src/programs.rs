@@ -66,10 +66,8 @@ pub fn holdfast() -> PathBuf {
 
 /// The folder of this program's profile, such as target/debug.
 fn build_folder() -> PathBuf {
-    let mut folder = std::env::current_exe().expect("a program knows its file");
-    folder.pop();
-    if folder.ends_with("deps") {
-        folder.pop();
-    }
-    folder
+    let own = std::env::current_exe().expect("a program knows its file");
+    // A test is in build/PACKAGE/HASH/out below it.
+    let depth = if own.parent().is_some_and(|folder| folder.ends_with("out")) { 5 } else { 1 };
+    own.ancestors().nth(depth).map(PathBuf::from).unwrap_or_default()
 }

@@ -35,7 +35,7 @@ impl Newcomer {
         let Newcomer { peer_url, client_url, .. } = self;
         let (endpoint, data) = (member.endpoint(), self.path("data"));
         format!(
-            "join --endpoint {endpoint} --name {name} --peer-url {peer_url} \
+            "join --endpoints {endpoint} --name {name} --peer-url {peer_url} \
              --client-url {client_url} --data-dir {}",
             data.display()
         )
@@ -111,7 +111,7 @@ async fn failed_join_leaves_the_cluster_and_the_directories_as_they_were() {
 async fn joins_take_turns_and_get_the_clusters_quota() {
     let first = Etcd::start_with(options().with_flags(&["--quota-backend-bytes=9000000000"])).await;
     let (one, other) = (Newcomer::new(), Newcomer::new());
-    let mut from_variables = holdfast::command(&["join", "--endpoint", &first.endpoint()]);
+    let mut from_variables = holdfast::command(&["join", "--endpoints", &first.endpoint()]);
     from_variables.env("ETCD_NAME", "other").env("ETCD_DATA_DIR", other.path("named/too"));
     from_variables.env("ETCD_INITIAL_ADVERTISE_PEER_URLS", &other.peer_url);
     from_variables.env("ETCD_ADVERTISE_CLIENT_URLS", &other.client_url);
@@ -232,7 +232,7 @@ async fn grow_gives_no_vote_to_a_member_that_listens_elsewhere() {
     let mut elsewhere = server(&url(free_ports().peer));
     elsewhere.prints("ready to serve client requests").await;
     // The learner comes first.
-    let grow = format!("grow --endpoint {client_url},{} --add new={peer_url}", first.endpoint());
+    let grow = format!("grow --endpoints {client_url},{} --add new={peer_url}", first.endpoint());
     assert!(holdfast::refuse(&words(&grow)).contains("cannot be reached at its peer URL"));
     elsewhere.0.kill().await.unwrap();
     let right = server(peer_url);

@@ -50,7 +50,7 @@ async fn join_moves_old_data_aside_and_resumes_with_its_own() {
         let (ports, root, mut files) = (free_ports(), pki.client("root"), tls_flags(&pki));
         files.retain(|flag| !flag.ends_with("cert-auth"));
         let line = format!(
-            "join --name cp2 --peer-url https://127.0.0.1:{} --client-url https://127.0.0.1:{} --data-dir {} --endpoint {} --cacert {} --cert {} --key {} {}",
+            "join --name cp2 --peer-url https://127.0.0.1:{} --client-url https://127.0.0.1:{} --data-dir {} --endpoints {} --cacert {} --cert {} --key {} {}",
             ports.peer,
             ports.client,
             old.data_dir().display(),

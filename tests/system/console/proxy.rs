@@ -131,7 +131,8 @@ async fn an_incident_is_seen_and_undone_behind_nginx() {
     kubectl("delete pvc/data -n shop --wait=false");
     agent.stored(contents::revision(&etcd.client()).await.unwrap()).await;
     // A typed time is in the reader's zone.
-    let tokyo = jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::fixed(jiff::tz::offset(9)));
+    let tokyo =
+        jiff::Timestamp::now().to_zoned_datetime(jiff::tz::TimeZone::fixed(jiff::tz::offset(9)));
     let before = (&tokyo - jiff::Span::new().minutes(30)).strftime("%F %H:%M").to_string();
     browser.submit("//input[@name='since']", &format!("\u{e009}a\u{e000}{before}")).await;
     browser.shows(&["At risk: the disk of persistentvolume data", "shop/checkout"]).await;

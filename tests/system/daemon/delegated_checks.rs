@@ -63,11 +63,11 @@ async fn a_backup_does_not_wait_for_a_check() {
 }
 
 #[tokio::test]
-async fn an_older_daemon_leaves_the_check_to_the_command_and_a_failing_one_fails_it() {
+async fn a_refusing_daemon_leaves_the_check_to_the_command_and_a_failing_one_fails_it() {
     let (_etcd, site) = cluster(1).await;
     let listener = UnixListener::bind(site.path("state/agent.sock")).unwrap();
     let cases = [
-        (r#"{"refused":"this agent cannot read the request: x"}"#, true, "earlier release"),
+        (r#"{"refused":"this agent cannot read the request: x"}"#, true, "Checked by this command"),
         (r#"{"refused":"it is stopping or reloading; try again"}"#, false, "try again"),
         ("", false, "see its log"),
     ];

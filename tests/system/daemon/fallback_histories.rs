@@ -10,7 +10,7 @@ use super::keyless::{init_with_recovery_key, set_dates};
 use super::logged::{put, reconfigure, write};
 use super::recorded::{Damage, configured, files};
 use super::running::{Agent, cluster, configure};
-use crate::changes::copy_folder;
+use crate::backups::copy_folder;
 use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::Etcd;

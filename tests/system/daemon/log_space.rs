@@ -45,7 +45,7 @@ async fn status_and_prune_count_the_log_until_it_is_deleted() {
     log.site.back_up().await;
     write_large(&mut log, 4).await;
     let all = log_bytes(&log);
-    let plan = printed(&log.site, "vault prune --plan-only --keep-last 1").await;
+    let plan = printed(&log.site, "vault prune --dry-run --keep-last 1").await;
     let rest = plan.split_once("The revision log has 7 objects (").expect(&plan).1;
     assert_about(rest, all);
     assert_about(rest.split_once("); 6 (").expect(&plan).1, covered);

@@ -112,10 +112,8 @@ async fn a_deleted_key_is_found_and_brought_back() {
         .stored(write(&client, [delete("key"), put("first", "2", 0), put("late", "", 0)]).await)
         .await;
     let member = "--name n --peer-url http://127.0.0.1:2380 --data-dir";
-    let line = format!(
-        "restore --plan-only --snapshot latest {member} {}",
-        site.path("planned").display()
-    );
+    let line =
+        format!("restore --dry-run --snapshot latest {member} {}", site.path("planned").display());
     let plan = printed(&site, &format!("{line} -v")).await;
     assert!(
         plan.contains("clients have seen revision 5,"),

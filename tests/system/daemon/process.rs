@@ -78,7 +78,7 @@ async fn agent_reports_to_systemd_and_serves_its_pages() {
     assert_eq!(agent.page("/livez").unwrap().0, 200);
     assert_eq!(agent.page("/secrets").unwrap().0, 404);
     let (status, page) = agent.page("/metrics").unwrap();
-    assert!(status == 200 && page.ends_with("# EOF\n"), "{page}");
+    assert!(status == 200 && page.starts_with("# HELP "), "{page}");
     for (name, value) in
         [("holdfast_snapshot_number", 2.0), ("holdfast_store_reachable", 1.0), (RUNNING, 0.0)]
     {

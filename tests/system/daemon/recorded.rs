@@ -175,7 +175,7 @@ pub(crate) async fn json(site: &Site, line: &str) -> Value {
 
 /// The command that prints the plan of a restore with these options.
 pub(crate) fn plan(site: &Site, options: &str) -> String {
-    let line = format!("restore --plan-only {MEMBER} --data-dir {}", site.path("plan").display());
+    let line = format!("restore --dry-run {MEMBER} --data-dir {}", site.path("plan").display());
     format!("{line} {options}").trim_end().to_owned()
 }
 

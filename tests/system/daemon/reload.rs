@@ -41,7 +41,7 @@ async fn a_reload_takes_the_changed_file_and_the_log_has_no_gap() {
     let (before, [port, _]) = (listen(&site), free_ports());
     let moved = format!("listen: 127.0.0.1:{port}");
     let writing = async {
-        for number in 0.. {
+        for number in 0..u32::MAX {
             write(&client, [put("key", &number.to_string(), 0)]).await;
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

@@ -50,13 +50,10 @@ async fn a_time_at_which_no_agent_ran_names_the_revisions_in_doubt() {
 /// Otherwise `--time` would select it for a moment before some of its writes.
 #[tokio::test]
 async fn a_snapshot_is_not_dated_before_the_member_answered() {
-    // From the log, from the server's changes, from the whole database.
-    let sources =
-        [("", "whole=false"), ("", "whole=false"), ("  wholeReading: 0s\n", "whole=true")];
-    for (at, (setting, sign)) in sources.into_iter().enumerate() {
+    // From the log, and from the whole database.
+    for (at, sign) in ["whole=false", "whole=true"].into_iter().enumerate() {
         let (etcd, site) = (Etcd::start(BUNDLED).await, Site::on_disk());
         prepare(&site, &etcd).await;
-        reconfigure(&site, "etcd:\n", &format!("etcd:\n{setting}"));
         let mut agent = if at == 0 {
             active(&site).await
         } else {
@@ -259,7 +256,7 @@ async fn the_export_that_is_printed_for_k3s_gives_the_chosen_state() {
         ("--before-delete /registry/pods/b/y --bump 10".to_owned(), 15),
         ("--before-delete-prefix /registry/pods/ --bump none".to_owned(), 4),
     ] {
-        let line = format!("restore --plan-only {MEMBER} --data-dir {}", data_dir.display());
+        let line = format!("restore --dry-run {MEMBER} --data-dir {}", data_dir.display());
         let plan = messages(&on_vault(site, &format!("{line} {options}")).await);
         let step = plan.split_once("holdfast vault export ").unwrap_or_else(|| panic!("{plan}")).1;
         let file = site.path(&format!("{revision}.db")).display().to_string();

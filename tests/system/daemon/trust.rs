@@ -177,7 +177,7 @@ async fn a_restore_says_what_each_fingerprint_proves() {
     let line = |fingerprint: &str| {
         let member = ["--name", "a", "--peer-url", "http://127.0.0.1:2380", "--target", "3.6"];
         let own = ["--data-dir", data_dir.to_str().unwrap(), "--fingerprint", fingerprint];
-        site.on_vault(&[&["restore", "--plan-only"][..], &member, &own].concat())
+        site.on_vault(&[&["restore", "--dry-run"][..], &member, &own].concat())
     };
     assert!(!site.succeed(&line(&full)).await.err.contains("a forger"));
     let said = site.succeed(&line(&of_id)).await.err;
@@ -209,8 +209,8 @@ async fn a_key_file_that_others_can_read_gives_a_warning() {
 async fn a_prune_names_a_snapshot_that_goes_because_its_pin_was_removed() {
     let (_etcd, site) = three_snapshots().await;
     site.succeed(&site.on_vault(&["vault", "pin", "2", "--reason", "audit"])).await;
-    assert_eq!(warnings(&prune(&site, &["--keep-last", "1", "--plan-only"]).await), "");
+    assert_eq!(warnings(&prune(&site, &["--keep-last", "1", "--dry-run"]).await), "");
     site.succeed(&site.on_vault(&["vault", "unpin", "2"])).await;
-    let said = warnings(&prune(&site, &["--keep-last", "1", "--plan-only"]).await);
+    let said = warnings(&prune(&site, &["--keep-last", "1", "--dry-run"]).await);
     assert!(said.contains("snapshot 2 goes because its pin \"audit\""), "{said}");
 }

@@ -4,7 +4,7 @@ use super::logged::{active, prepare, put, reconfigure, write};
 use super::node_files::save;
 use super::recorded::{Damage, between_ms, files, moment};
 use super::running::configure;
-use crate::changes::copy_folder;
+use crate::backups::copy_folder;
 use holdfast_peers::{any_etcd, holdfast};
 use holdfast_tests::etcd::{Cluster, Etcd, Options};
 use holdfast_tests::pki::Pki;

@@ -324,7 +324,7 @@ async fn truncated_wal_is_used_or_refused_with_a_clear_error() {
 /// detected.
 fn pages_with_header(bytes: &[u8]) -> Vec<usize> {
     let is_head = |(page, bytes): &(usize, &[u8])| bytes.starts_with(&(*page as u64).to_le_bytes());
-    let pages_with_header = bytes.chunks_exact(4096).enumerate().filter(is_head);
+    let pages_with_header = bytes.chunks(4096).enumerate().filter(is_head);
     pages_with_header.map(|(page, _)| page).collect()
 }
 

@@ -94,18 +94,9 @@ async fn address_in_a_configuration_is_relative_to_its_file() {
     std::fs::write(&config, written.replace(site.url(), "etcd-backups")).unwrap();
     let on = |args: &[&str]| run(&work, &work, &[args, &["--config", text(&config)]].concat());
 
-    // The released version created this folder below the working directory.
-    let keys = site.keys();
-    let (made, messages) =
-        run(&work, &work, &["vault", "init", "etcd-backups", "--keys", text(&keys)]);
-    assert!(made, "{messages}");
-    let (succeeded, messages) = on(&["agent", "--once"]);
-    assert!(succeeded && work.join("etcd-backups/vault").is_file(), "{messages}");
-    assert!(!site.path("etcd-backups").exists(), "{messages}");
+    let (made, messages) = on(&["vault", "init"]);
+    assert!(made && site.path("etcd-backups/vault").is_file(), "{messages}");
+    assert!(!work.join("etcd-backups").exists(), "{messages}");
     let (succeeded, messages) = on(&["snapshots"]);
-    assert!(succeeded && messages.contains("where earlier versions looked for it"), "{messages}");
-
-    std::fs::rename(work.join("etcd-backups"), site.path("etcd-backups")).unwrap();
-    let (succeeded, messages) = on(&["snapshots"]);
-    assert!(succeeded && !messages.contains("earlier versions"), "{messages}");
+    assert!(succeeded, "{messages}");
 }

@@ -13,8 +13,8 @@ mod wraps;
 
 pub use error::AccessError;
 pub use inherited::Inherited;
-pub use messages::MESSAGE_LIMIT;
-pub use wraps::WRAP_LIMIT;
+pub(crate) use messages::MESSAGE_LIMIT;
+pub(crate) use wraps::WRAP_LIMIT;
 pub(crate) use wraps::is_recovery;
 
 use crate::chain::names::Names;
@@ -185,7 +185,7 @@ impl Access {
     }
 
     /// A new random object id.
-    pub fn random_object_id(&self) -> ObjectId {
+    pub(crate) fn random_object_id(&self) -> ObjectId {
         ObjectId::random(&mut **self.entropy())
     }
 
@@ -195,7 +195,7 @@ impl Access {
     }
 
     /// Adds an open seed. If it is an index seed, new objects are sealed under it.
-    pub fn add_seed(&self, seed: Seed) {
+    pub(crate) fn add_seed(&self, seed: Seed) {
         if let Some(index) = IndexSeed::from_seed(seed.clone()) {
             *self.sealing.write().unwrap_or_else(PoisonError::into_inner) = Some(index);
         }
@@ -259,7 +259,7 @@ impl Access {
     }
 
     /// Opens the index seed that an object names.
-    pub async fn ensure_index_seed(&self, object: &ObjectRef) -> Result<(), AccessError> {
+    pub(crate) async fn ensure_index_seed(&self, object: &ObjectRef) -> Result<(), AccessError> {
         match SeedId::from_bytes(&object.index_seed_id) {
             Ok(id) => self.ensure_seed(id).await,
             Err(_) => Ok(()),
@@ -267,7 +267,7 @@ impl Access {
     }
 
     /// Opens both seeds that an object names.
-    pub async fn ensure_seeds(&self, object: &ObjectRef) -> Result<(), AccessError> {
+    pub(crate) async fn ensure_seeds(&self, object: &ObjectRef) -> Result<(), AccessError> {
         for bytes in [&object.index_seed_id, &object.data_seed_id] {
             if let Ok(id) = SeedId::from_bytes(bytes) {
                 self.ensure_seed(id).await?;

@@ -9,7 +9,7 @@ use crate::proto::{CatalogueEntry, PageRef};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The largest number of entries in a head or a page.
-pub const PAGE_ENTRIES: usize = 1024;
+pub(crate) const PAGE_ENTRIES: usize = 1024;
 
 /// A page that is stored, or has yet to be written.
 #[derive(Debug, Clone, PartialEq)]
@@ -122,7 +122,7 @@ impl Catalogue {
     }
 
     /// The stored pages that an edit replaced or emptied, so that the head no longer names them.
-    pub fn removed_pages(&self) -> Vec<PageRef> {
+    pub(crate) fn removed_pages(&self) -> Vec<PageRef> {
         let replaced = self.pages.iter().filter_map(|page| match page {
             Page::Unwritten { replaces, .. } => replaces.clone(),
             Page::Stored { .. } => None,

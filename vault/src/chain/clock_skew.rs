@@ -9,7 +9,6 @@ use holdfast_policies::clocks::{Clocks, STOP_MS, Skew};
 
 impl Access {
     /// The store's clock: by S3's `Date`, or else by a test object. `None`: neither is allowed.
-    #[doc(hidden)]
     #[crate::boxed]
     pub async fn store_time_ms(&self) -> Option<i64> {
         if let Ok(Some(time_ms)) = self.store().clock_ms().await {
@@ -38,7 +37,6 @@ impl Chain {
     ///
     /// # Errors
     /// The store fails.
-    #[doc(hidden)]
     #[crate::boxed]
     pub async fn clock_skew(&self, snapshot: &CatalogueEntry) -> Result<Option<Skew>, ChainError> {
         if let Some(skew) = snapshot.clock_skew() {

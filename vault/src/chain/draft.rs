@@ -139,7 +139,7 @@ impl Draft {
     }
 
     /// The catalogue edit with the number and the time that the commit after `state` will have.
-    pub fn numbered_edit(&self, state: &State, now_ms: i64, store_ms: i64) -> CatalogueEdit {
+    pub(crate) fn numbered_edit(&self, state: &State, now_ms: i64, store_ms: i64) -> CatalogueEdit {
         let mut edit = self.catalogue.clone();
         if let Some(entry) = edit.insert.take() {
             let number = state.number() + 1;

@@ -75,7 +75,7 @@ impl Names {
     }
 
     /// The data seed and the number in the name of a bundle.
-    pub fn parse_bundle(&self, name: &str) -> Option<(SeedId, u64)> {
+    pub(crate) fn parse_bundle(&self, name: &str) -> Option<(SeedId, u64)> {
         let (seed, number) = name.strip_prefix(&(self.bundles() + "/"))?.split_once('-')?;
         Some((seed.parse().ok()?, number.parse().ok()?))
     }
@@ -157,7 +157,7 @@ impl Names {
 }
 
 /// The kinds of objects that have random names.
-pub const RANDOM_KINDS: [ObjectKind; 8] = [
+pub(crate) const RANDOM_KINDS: [ObjectKind; 8] = [
     ObjectKind::Segment,
     ObjectKind::Body,
     ObjectKind::Spill,

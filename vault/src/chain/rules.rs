@@ -12,22 +12,22 @@ use crate::proto::Commit;
 use holdfast_policies::prune::KEPT_COMMITS;
 
 /// The epoch of a chain that never had a revision log.
-pub const FIRST_EPOCH: u64 = 1;
+pub(crate) const FIRST_EPOCH: u64 = 1;
 /// The longest life of a round, in milliseconds of the clock that also counts suspend.
-pub const ROUND_LIMIT_MS: i64 = 6 * 3_600_000;
+pub(crate) const ROUND_LIMIT_MS: i64 = 6 * 3_600_000;
 /// If more time than this passed since the head was read, LIST must confirm a created commit.
-pub const CONFIRM_AFTER_MS: i64 = 10 * 60_000;
+pub(crate) const CONFIRM_AFTER_MS: i64 = 10 * 60_000;
 /// Objects that were uploaded longer ago than this are checked again before a commit names them.
-pub const RECHECK_AFTER_MS: i64 = 3_600_000;
+pub(crate) const RECHECK_AFTER_MS: i64 = 3_600_000;
 /// Orphans are deleted only if they are at least this old by the store's clock.
-pub const ORPHAN_AGE_MS: i64 = 7 * 86_400_000;
+pub(crate) const ORPHAN_AGE_MS: i64 = 7 * 86_400_000;
 /// A head that was read longer ago than this is not used for probing. The commits after it may have
 /// been deleted, and a delayed request may have created one of their numbers again. It is one day
 /// less than the shortest life of a commit (`holdfast_policies::prune::KEPT_COMMITS_MS`).
-pub const PROBE_LIMIT_MS: i64 = 6 * 86_400_000;
+pub(crate) const PROBE_LIMIT_MS: i64 = 6 * 86_400_000;
 
 /// How far a commit's time may be ahead of the store's clock.
-pub const AHEAD_MS: i64 = 10 * 60_000;
+pub(crate) const AHEAD_MS: i64 = 10 * 60_000;
 
 /// How many commits are kept, and how often a ledger and a page are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,7 +66,7 @@ impl Round {
     }
 
     /// Whether the round may still try to commit.
-    pub fn may_attempt(&self, boot_ms: i64) -> bool {
+    pub(crate) fn may_attempt(&self, boot_ms: i64) -> bool {
         let age = boot_ms - self.started_boot_ms;
         (0..=ROUND_LIMIT_MS).contains(&age)
     }
@@ -123,7 +123,7 @@ pub fn next_step(
 /// The time of the commit after `previous`. It is later than `previous`, and not far ahead of the
 /// store's clock if that is known (`store_ms` above 0). If a wrong clock had set `previous` far
 /// ahead, the time falls back once.
-pub fn commit_time_ms(own_ms: i64, store_ms: i64, previous: Option<&Commit>) -> i64 {
+pub(crate) fn commit_time_ms(own_ms: i64, store_ms: i64, previous: Option<&Commit>) -> i64 {
     let bound = if store_ms > 0 { store_ms + AHEAD_MS } else { i64::MAX };
     match previous {
         Some(commit) if commit.time_ms < bound => own_ms.min(bound).max(commit.time_ms + 1),
@@ -133,7 +133,7 @@ pub fn commit_time_ms(own_ms: i64, store_ms: i64, previous: Option<&Commit>) -> 
 
 /// Whether `commit`'s time may follow `previous`'s: it must be later, except for the one fall back
 /// of [`commit_time_ms`].
-pub fn time_follows(commit: &Commit, previous: &Commit) -> bool {
+pub(crate) fn time_follows(commit: &Commit, previous: &Commit) -> bool {
     let far_ahead = commit.store_time_ms > 0
         && previous.time_ms >= commit.store_time_ms.saturating_add(AHEAD_MS);
     commit.time_ms > previous.time_ms || far_ahead

@@ -7,8 +7,6 @@
 use super::state::Digest;
 use crate::format::hex;
 use serde::{Deserialize, Serialize};
-use std::io::Write;
-use std::path::Path;
 
 /// A head that was seen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +27,7 @@ pub struct Witness {
 
 /// How a store's chain compares with a remembered head.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum WitnessResult {
+pub(crate) enum WitnessResult {
     /// The chain is at or above it, and its commit is unchanged as far as it still exists.
     Matches,
     /// Not decided yet: read the commit with this number and compare its digest.
@@ -48,7 +46,7 @@ impl Witness {
 
     /// Compares with a chain whose head is (era, number, digest) and whose lowest commit is
     /// `floor`.
-    pub fn compare_head(
+    pub(crate) fn compare_head(
         &self,
         era: u64,
         number: u64,
@@ -67,41 +65,8 @@ impl Witness {
     }
 
     /// Compares with the commit that has the remembered number.
-    pub fn compare_commit(&self, sha256: &Digest) -> WitnessResult {
+    pub(crate) fn compare_commit(&self, sha256: &Digest) -> WitnessResult {
         if self.sha256 == hex(sha256) { WitnessResult::Matches } else { WitnessResult::Replaced }
-    }
-
-    /// Reads the remembered head from its file; `None` if there is no file.
-    ///
-    /// # Errors
-    /// The file cannot be read or has other content. That is never treated as "no file".
-    pub fn load(path: &Path) -> std::io::Result<Option<Witness>> {
-        let text = match std::fs::read(path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error),
-        };
-        serde_json::from_slice(&text).map(Some).map_err(|error| {
-            let message = format!(
-                "{}: this file doesn't hold a vault's last known head ({error}); restore it, or \
-                 remove it to trust the store",
-                path.display()
-            );
-            std::io::Error::new(std::io::ErrorKind::InvalidData, message)
-        })
-    }
-
-    /// Replaces the file and syncs it to disk.
-    pub fn save(&self, path: &Path) -> std::io::Result<()> {
-        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-        let folder = folder.unwrap_or_else(|| Path::new("."));
-        let mut name = path.as_os_str().to_owned();
-        name.push(".new");
-        let mut file = std::fs::File::create(&name)?;
-        file.write_all(&serde_json::to_vec_pretty(self)?)?;
-        file.sync_all()?;
-        std::fs::rename(&name, path)?;
-        std::fs::File::open(folder)?.sync_all()
     }
 }
 
@@ -118,17 +83,5 @@ mod tests {
         assert_eq!(witness.compare_head(0, 12, &[2; 32], 1), WitnessResult::CheckCommit(10));
         assert_eq!(witness.compare_head(0, 500, &[2; 32], 11), WitnessResult::Matches);
         assert_eq!(witness.compare_head(1, 5, &[2; 32], 1), WitnessResult::Matches);
-    }
-
-    #[test]
-    fn a_saved_head_is_read_back_and_a_damaged_file_is_an_error() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("state.json");
-        assert_eq!(Witness::load(&path).unwrap(), None);
-        let witness = Witness::new("c".into(), 0, 10, &[1; 32], 5);
-        witness.save(&path).unwrap();
-        assert_eq!(Witness::load(&path).unwrap(), Some(witness));
-        std::fs::write(&path, b"{}").unwrap();
-        assert!(Witness::load(&path).is_err());
     }
 }

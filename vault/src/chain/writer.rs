@@ -42,7 +42,7 @@ impl WriterKeys {
     }
 
     /// Records that a commit which names the seed was stored.
-    pub fn mark_committed(&self) {
+    pub(crate) fn mark_committed(&self) {
         self.committed.store(true, Ordering::Relaxed);
     }
 
@@ -62,7 +62,7 @@ impl WriterKeys {
 
     /// Checks before a commit that the wraps still exist, if no commit names them yet and they are
     /// older than an hour.
-    pub async fn recheck(&self, chain: &Chain) -> Result<(), AccessError> {
+    pub(crate) async fn recheck(&self, chain: &Chain) -> Result<(), AccessError> {
         let access = chain.access();
         let age = access.clock().boot_ms() - self.made_boot_ms;
         if self.committed.load(Ordering::Relaxed) || age <= RECHECK_AFTER_MS {

@@ -24,7 +24,6 @@ const OF_RECORD: &str = "record/";
 /// How much a finding matters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Severity {
     /// It could not be checked, or has not lasted yet.
     Unknown,
@@ -36,7 +35,6 @@ pub enum Severity {
 
 /// Something in etcd that needs care.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Finding {
     /// A fixed word, such as `space`.
     pub kind: String,
@@ -57,7 +55,6 @@ pub struct Finding {
 
 /// The database of the fullest member, in the interval that ends at `time_ms`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Sample {
     /// The last measurement of the interval.
     pub time_ms: i64,
@@ -73,7 +70,6 @@ pub struct Sample {
 
 /// The result of an examination.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Report {
     /// When it was made.
     pub time_ms: i64,
@@ -82,13 +78,11 @@ pub struct Report {
     /// The oldest first.
     pub samples: Vec<Sample>,
     /// When the process of each member started. That tells the cluster from a copy of its disks.
-    #[doc(hidden)]
     pub started_ms: BTreeMap<u64, i64>,
 }
 
 /// The free space on one member's disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Room {
     /// The member.
     pub member: u64,
@@ -263,14 +257,12 @@ impl Report {
 
 impl AgentRecord {
     /// Its content, if its agent has not stopped, and keeps its schedule or has just written it.
-    #[doc(hidden)]
     pub fn running(&self, now_ms: i64) -> Option<&Status> {
         let own = self.content.as_ref().ok().filter(|own| !own.has_stopped)?;
         (now_ms < own.overdue_ms || now_ms.abs_diff(own.written_ms) < RECENT_MS).then_some(own)
     }
 
     /// Whether its agent has just written it, by that agent's clock and by the store's.
-    #[doc(hidden)]
     pub fn is_recent(&self, now_ms: i64) -> bool {
         let written_ms = self.content.as_ref().map_or(0, |own| own.written_ms);
         [written_ms, self.object.modified_ms].iter().all(|ms| now_ms.abs_diff(*ms) < RECENT_MS)

@@ -29,7 +29,6 @@ pub const PRESENCE_MS: i64 = 14 * 86_400_000;
 
 /// What a node's configuration states about the vault. `None`: it follows the other nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Settings {
     /// The rules that keep snapshots.
     pub retention: Option<RetentionPolicy>,
@@ -49,7 +48,6 @@ pub struct Settings {
 
 /// An agent, or a machine that runs `holdfast backup` with a configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Node {
     /// The agent's id, which its state directory keeps.
     pub id: u64,
@@ -69,7 +67,6 @@ pub struct Node {
 
 /// The record of a present node that cannot be used. The node's policy may be the greatest.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct UnreadableNode {
     /// The agent's id.
     pub id: u64,

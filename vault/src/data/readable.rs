@@ -26,8 +26,6 @@ const FULL_CHECK_EVERY_MS: i64 = 86_400_000;
 const WINDOW: usize = 16;
 
 /// What [`Vault::ensure_readable`] has written.
-#[doc(hidden)]
-#[non_exhaustive]
 #[derive(Debug, Default)]
 pub struct KeyRepair {
     /// Whether the root was missing or damaged.
@@ -57,7 +55,6 @@ impl Vault {
     ///
     /// # Errors
     /// The store or the first key fails, so that a new backup would not open.
-    #[doc(hidden)]
     #[crate::boxed]
     pub async fn ensure_readable(&mut self, held: &Keyring) -> Result<KeyRepair, ChainError> {
         // This reads the head from the store, so an empty or unmounted path gets no root.
@@ -127,7 +124,6 @@ impl Vault {
     ///
     /// # Errors
     /// The store or the first key fails.
-    #[doc(hidden)]
     #[crate::boxed]
     pub async fn replace_lost_wraps(&mut self) -> Result<bool, ChainError> {
         let providers = self.access().providers();
@@ -208,7 +204,6 @@ impl Vault {
 
     /// Says so if a key other than the first has opened a seed for this process, or if a KMS has
     /// needed an earlier version of its key for that. Call it after the seeds were opened.
-    #[doc(hidden)]
     #[crate::boxed]
     pub async fn old_key_problem(&self) -> Option<String> {
         let providers = self.access().providers();
@@ -241,7 +236,6 @@ impl Vault {
     ///
     /// # Errors
     /// The store fails.
-    #[doc(hidden)]
     #[crate::boxed]
     pub async fn locked_snapshots(&self) -> Result<BTreeMap<u64, String>, StoreError> {
         let snapshots = self.chain().catalogue().numbers();

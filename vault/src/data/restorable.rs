@@ -22,8 +22,6 @@ use futures::future::{OptionFuture, join_all, try_join_all};
 use std::collections::BTreeMap;
 
 /// Which states a caller of [`Restorable::of`] needs.
-#[doc(hidden)]
-#[non_exhaustive]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
     /// Only the newest state. Unless something is wrong with that, `spans` and `broken` say nothing
@@ -104,7 +102,6 @@ impl Span {
 
 impl Restorable {
     /// Looks at the store, with all damage that is recorded there or was reported to its account.
-    #[doc(hidden)]
     pub async fn of(chain: &Chain, scope: Scope) -> Result<Restorable, SnapshotError> {
         match scope {
             Scope::Newest => {
@@ -115,7 +112,6 @@ impl Restorable {
     }
 
     /// Like [`Restorable::of`], with a log that the caller lists.
-    #[doc(hidden)]
     pub async fn with_listing(
         chain: &Chain,
         scope: Scope,

@@ -10,7 +10,6 @@ mod build;
 pub mod contested;
 pub mod history;
 pub mod merge;
-mod naming;
 pub mod read;
 mod replan;
 
@@ -21,7 +20,6 @@ pub mod view;
 pub mod walk;
 
 pub use base::{bitmap, read_index};
-pub use naming::{Name, Naming};
 pub use read::{ReadOptions, RecordStream, SnapshotReader, VerifiedSnapshot};
 
 pub use source::{Differences, Entry, Source, SourceBucket, SourceError};
@@ -128,7 +126,6 @@ impl SnapshotError {
     }
 
     /// Whether a reader must do without an object, which may also be archived or forbidden.
-    #[doc(hidden)]
     pub fn is_lost_or_unavailable(&self) -> bool {
         self.is_loss() || matches!(self, SnapshotError::Chain(error) if error.is_unavailable())
     }
@@ -164,7 +161,6 @@ impl super::vault::Vault {
     ///
     /// # Errors
     /// Its body cannot be read.
-    #[doc(hidden)]
     #[crate::boxed]
     pub async fn facts(
         &self,

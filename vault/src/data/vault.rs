@@ -193,7 +193,6 @@ impl Vault {
     }
 
     /// The reason of a hold that also keeps the log after its snapshot, up to the next gap.
-    #[doc(hidden)]
     pub const SUSPECTED_LOSS: &'static str = "etcd may have lost its data";
 
     /// Keeps a snapshot and every object that it needs until `expires_ms`: for drills and

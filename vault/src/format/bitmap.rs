@@ -33,14 +33,14 @@ pub enum BitmapError {
 }
 
 /// The bitmap of `count` records that are all alive.
-pub fn all_alive(count: u32) -> RoaringBitmap {
+pub(crate) fn all_alive(count: u32) -> RoaringBitmap {
     let mut live = RoaringBitmap::new();
     live.insert_range(0..count);
     live
 }
 
 /// Serializes a bitmap, with run containers if they are shorter.
-pub fn encode_live(live: &RoaringBitmap) -> Bytes {
+pub(crate) fn encode_live(live: &RoaringBitmap) -> Bytes {
     let mut live = live.clone();
     live.optimize();
     let mut out = Vec::with_capacity(live.serialized_size());
@@ -49,7 +49,11 @@ pub fn encode_live(live: &RoaringBitmap) -> Bytes {
 }
 
 /// Reads the bitmap of a segment with `records` records, of which `alive` are alive.
-pub fn parse_live(bytes: &[u8], records: u64, alive: u64) -> Result<RoaringBitmap, BitmapError> {
+pub(crate) fn parse_live(
+    bytes: &[u8],
+    records: u64,
+    alive: u64,
+) -> Result<RoaringBitmap, BitmapError> {
     let containers = claimed_containers(bytes).ok_or(BitmapError::Malformed)?;
     if containers > records.div_ceil(1 << 16) {
         return Err(BitmapError::Beyond { records });

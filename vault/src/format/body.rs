@@ -115,7 +115,7 @@ pub fn live_of(segment: &SegmentRef) -> Result<RoaringBitmap, BitmapError> {
 
 /// Checks the rules of a body; `Err` describes the first broken one. `frames`: number of data
 /// frames in its object.
-pub fn check_body(body: &Body, frames: usize) -> Result<(), String> {
+pub(crate) fn check_body(body: &Body, frames: usize) -> Result<(), String> {
     for (what, bytes) in
         [("vault", &body.vault_id), ("cluster", &body.cluster_id), ("lineage", &body.lineage_id)]
     {
@@ -195,7 +195,7 @@ fn check_buckets(buckets: &[SmallBucket], frames: usize) -> Result<(), String> {
 }
 
 /// Checks that a reference is complete: kind, id, size, digest, seeds.
-pub fn check_reference(reference: &ObjectRef, kind: ObjectKind) -> Result<(), String> {
+pub(crate) fn check_reference(reference: &ObjectRef, kind: ObjectKind) -> Result<(), String> {
     let name = ObjectName { kind, id: None };
     let data = reference.data_seed_id.is_empty() || is_id(&reference.data_seed_id).is_some();
     let sound = reference.kind == kind as i32

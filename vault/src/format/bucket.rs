@@ -20,7 +20,7 @@ use std::io::Write;
 /// Plaintext size at which a bucket's frame is full, in bytes.
 const FRAME_BYTES: usize = 1 << 20;
 /// Plaintext size above which a bucket becomes an object of its own, in bytes.
-pub const SPILL_BYTES: u64 = 1 << 20;
+pub(crate) const SPILL_BYTES: u64 = 1 << 20;
 
 /// One entry of a bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub struct BucketEntry {
 }
 
 /// Length of an entry in a bucket's plaintext.
-pub fn bucket_entry_bytes(key: &[u8], value: &[u8]) -> u64 {
+pub(crate) fn bucket_entry_bytes(key: &[u8], value: &[u8]) -> u64 {
     let heads = varint_bytes(key.len() as u64) + varint_bytes(value.len() as u64);
     (heads + key.len() + value.len()) as u64
 }

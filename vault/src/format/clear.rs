@@ -13,7 +13,7 @@ use crate::proto::{Root, VaultIdentity, Wrap};
 use prost::Message;
 
 /// Longest unencrypted object, in bytes.
-pub const MAX_CLEAR_BYTES: usize = 1 << 20;
+pub(crate) const MAX_CLEAR_BYTES: usize = 1 << 20;
 
 const HEAD: usize = 8 + 4;
 const ROOT: &[u8; 8] = b"HOLDROOT";

@@ -16,14 +16,14 @@ use bytes::Bytes;
 use prost::Message;
 
 /// Number of snapshots in the commit's own catalogue; older ones are in pages of the same size.
-pub const CATALOGUE_LIMIT: usize = 1024;
+pub(crate) const CATALOGUE_LIMIT: usize = 1024;
 /// Longest commit that a reader accepts, in bytes.
-pub const MAX_COMMIT_BYTES: u64 = 16 << 20;
+pub(crate) const MAX_COMMIT_BYTES: u64 = 16 << 20;
 
 /// Seals a commit. The id of `new` must be `commit.attempt_id`.
 ///
 /// Errors: `Refused` if the commit breaks a rule of [`check_commit`].
-pub fn seal_commit(
+pub(crate) fn seal_commit(
     context: &ObjectContext<'_>,
     new: NewObject,
     commit: &Commit,

@@ -349,7 +349,7 @@ impl<W: Write> ObjectWriter<W> {
 
 /// Seals a message without data frames (commit, page, ledger, report) and returns the object's
 /// bytes.
-pub fn seal_message<M: prost::Message>(
+pub(crate) fn seal_message<M: prost::Message>(
     kind: ObjectKind,
     context: &ObjectContext<'_>,
     new: NewObject,

@@ -63,7 +63,7 @@ pub fn check_files(node: &NodeFiles) -> Result<(), String> {
 }
 
 /// Seals the files of a node; `context.data` must be set.
-pub fn seal_files(
+pub(crate) fn seal_files(
     context: &ObjectContext<'_>,
     new: NewObject,
     node: &NodeFiles,

@@ -17,7 +17,7 @@ use std::borrow::Cow;
 use zeroize::Zeroize;
 
 /// Largest plaintext of a frame in bytes (64 MiB). Larger records cannot be written.
-pub const MAX_FRAME_BYTES: usize = 64 << 20;
+pub(crate) const MAX_FRAME_BYTES: usize = 64 << 20;
 
 /// Length of the shortest table entry.
 const ENTRY_MIN: usize = 4 + 32;

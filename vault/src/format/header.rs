@@ -181,7 +181,7 @@ impl Header {
     }
 
     /// The lowest unknown feature bit that forbids writing after this object, if any.
-    pub fn write_guard(&self) -> Option<u32> {
+    pub(crate) fn write_guard(&self) -> Option<u32> {
         let guards = self.optional & WRITE_GUARDS;
         (guards != 0).then(|| guards.trailing_zeros())
     }

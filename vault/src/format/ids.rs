@@ -5,6 +5,7 @@
 
 use super::Entropy;
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 
 /// The text or bytes are not an id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -118,28 +119,16 @@ impl From<ReportId> for ObjectId {
 
 /// Lower-case hex digits.
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(bytes)
 }
 
 fn write_hex(bytes: &[u8; 16], f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-    let digits =
-        bytes.map(|byte| [byte >> 4, byte & 15].map(|at| b"0123456789abcdef"[at as usize]));
-    f.write_str(std::str::from_utf8(digits.as_flattened()).map_err(|_| std::fmt::Error)?)
+    HEXLOWER.encode_write(bytes, f)
 }
 
 /// 16 bytes from 32 lower-case hex digits.
 fn parse_hex(text: &str) -> Option<[u8; 16]> {
-    let digits: &[u8; 32] = text.as_bytes().try_into().ok()?;
-    let digit = |c: u8| match c {
-        b'0'..=b'9' => Some(c - b'0'),
-        b'a'..=b'f' => Some(c - b'a' + 10),
-        _ => None,
-    };
-    let mut bytes = [0; 16];
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-        *byte = digit(pair[0])? << 4 | digit(pair[1])?;
-    }
-    Some(bytes)
+    HEXLOWER.decode(text.as_bytes()).ok()?.try_into().ok()
 }
 
 #[cfg(test)]

@@ -14,14 +14,14 @@ use prost::Message;
 use std::collections::BTreeMap;
 
 /// The objects in a block.
-pub const BLOCK_OBJECTS: u64 = 64;
+pub(crate) const BLOCK_OBJECTS: u64 = 64;
 /// A block whose keys take more memory gets no index.
 const MAX_BYTES: usize = 16 << 20;
 /// What a key takes in memory beside its bytes.
 const ENTRY_BYTES: usize = 80;
 
 /// The bit of an object in its block's index.
-pub fn block_bit(number: u64) -> u64 {
+pub(crate) fn block_bit(number: u64) -> u64 {
     1 << ((number + BLOCK_OBJECTS - 1) % BLOCK_OBJECTS)
 }
 

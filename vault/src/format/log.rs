@@ -64,7 +64,7 @@ impl LogRecords {
 }
 
 /// Seals a log object, and adds the counts to its message.
-pub fn seal_log(
+pub(crate) fn seal_log(
     context: &ObjectContext<'_>,
     new: NewObject,
     message: LogObject,
@@ -225,7 +225,7 @@ impl OpenedLog {
     }
 
     /// The same, each with the class of its frame.
-    pub fn records_with_classes(
+    pub(crate) fn records_with_classes(
         &self,
         keyring: &Keyring,
     ) -> Result<Vec<(OwnedRecord, FrameClass)>, FormatError> {

@@ -20,22 +20,23 @@ use crate::proto::ObjectKind;
 pub const ROOT_NAME: &str = "vault";
 
 /// `c/<cluster>/`: the folder of everything that belongs to one cluster.
-pub fn cluster_prefix(cluster: ClusterId) -> String {
+pub(crate) fn cluster_prefix(cluster: ClusterId) -> String {
     format!("c/{cluster}/")
 }
 
 /// `c/<cluster>/commit/<era>/`: the commits of one era; names sort by number.
-pub fn commit_prefix(cluster: ClusterId, era: u64) -> String {
+#[cfg(test)]
+pub(crate) fn commit_prefix(cluster: ClusterId, era: u64) -> String {
     format!("c/{cluster}/commit/{era}/")
 }
 
 /// Name of a commit.
-pub fn commit_name(cluster: ClusterId, era: u64, number: u64) -> String {
+pub(crate) fn commit_name(cluster: ClusterId, era: u64, number: u64) -> String {
     format!("c/{cluster}/commit/{era}/{number:020}")
 }
 
 /// Era and number from the name of a commit of this cluster; `None` for any other name.
-pub fn parse_commit_name(cluster: ClusterId, name: &str) -> Option<(u64, u64)> {
+pub(crate) fn parse_commit_name(cluster: ClusterId, name: &str) -> Option<(u64, u64)> {
     let (era, number) =
         name.strip_prefix(&cluster_prefix(cluster))?.strip_prefix("commit/")?.split_once('/')?;
     let parsed = (era.parse().ok()?, number.parse().ok()?);
@@ -63,22 +64,22 @@ pub fn object_name(cluster: ClusterId, kind: ObjectKind, id: ObjectId) -> Option
 
 /// `c/<cluster>/keys` and `keys2`. Both have the same content, since everything sealed under a seed
 /// depends on its wraps.
-pub fn wrap_folders(cluster: ClusterId) -> [String; 2] {
+pub(crate) fn wrap_folders(cluster: ClusterId) -> [String; 2] {
     ["keys", "keys2"].map(|folder| format!("c/{cluster}/{folder}"))
 }
 
 /// Both names of a wrap of a seed.
-pub fn wrap_names(cluster: ClusterId, seed: SeedId, wrap: WrapId) -> [String; 2] {
+pub(crate) fn wrap_names(cluster: ClusterId, seed: SeedId, wrap: WrapId) -> [String; 2] {
     wrap_folders(cluster).map(|folder| format!("{folder}/{seed}/{wrap}"))
 }
 
 /// Name of the hint.
-pub fn hint_name(cluster: ClusterId) -> String {
+pub(crate) fn hint_name(cluster: ClusterId) -> String {
     format!("c/{cluster}/hint")
 }
 
 /// Name of the agent's status object.
-pub fn status_name(cluster: ClusterId) -> String {
+pub(crate) fn status_name(cluster: ClusterId) -> String {
     format!("c/{cluster}/status")
 }
 

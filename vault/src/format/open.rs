@@ -85,7 +85,7 @@ impl Trailer {
 /// A header and an index section from range reads, with the recorded values that link them to the
 /// commit.
 #[derive(Debug, Clone, Copy)]
-pub struct IndexSlice<'a> {
+pub(crate) struct IndexSlice<'a> {
     /// The first 272 bytes of the object.
     pub header: &'a [u8],
     /// The sealed index section.

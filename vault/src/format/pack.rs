@@ -8,7 +8,7 @@
 mod build;
 mod table;
 
-pub use build::PackBuilder;
+pub(crate) use build::PackBuilder;
 pub use table::{PackedKey, PackedRecord};
 
 use super::frame::decompress;
@@ -92,7 +92,7 @@ pub(crate) fn describe_pack(
 }
 
 /// Opens the header and the index section of a range read.
-pub fn open_pack_index(
+pub(crate) fn open_pack_index(
     slice: &IndexSlice<'_>,
     expected: &Expected<'_>,
     keyring: &Keyring,
@@ -147,7 +147,7 @@ impl OpenedPack {
     }
 
     /// The number of the log object that has a revision.
-    pub fn number_of(&self, revision: i64) -> u64 {
+    pub(crate) fn number_of(&self, revision: i64) -> u64 {
         let before = self.messages.partition_point(|one| one.through_revision() < revision);
         self.numbers().start + before as u64
     }
@@ -168,7 +168,7 @@ impl OpenedPack {
 
     /// Appends the plaintext of frames, whose bytes are in `sealed`. That begins at `offset` of the
     /// object.
-    pub fn open_frames(
+    pub(crate) fn open_frames(
         &self,
         frames: &[FrameEntry],
         (offset, sealed): (u64, &[u8]),

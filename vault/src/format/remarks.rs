@@ -1,4 +1,4 @@
-//! Numbers that a released message carries as `name=value` in one of its texts.
+//! Numbers that a stored message carries as `name=value` in one of its texts.
 //!
 //! A new field would break programs that build or take apart these messages, and an earlier
 //! version would drop it with its next commit. A text survives both. Only faults are recorded, so
@@ -33,13 +33,11 @@ fn split_skew(text: &str) -> (&str, Option<Skew>) {
 
 impl CatalogueEntry {
     /// `source_version` without a remark.
-    #[doc(hidden)]
     pub fn etcd_version(&self) -> &str {
         split_skew(&self.source_version).0
     }
 
     /// How far the writer's clock was from the store's, if that is recorded and over ten minutes.
-    #[doc(hidden)]
     pub fn clock_skew(&self) -> Option<Skew> {
         split_skew(&self.source_version).1
     }
@@ -47,13 +45,11 @@ impl CatalogueEntry {
 
 impl LogEpoch {
     /// `host` without a remark.
-    #[doc(hidden)]
     pub fn host_name(&self) -> &str {
         split_skew(&self.host).0
     }
 
     /// How far the writer's clock was from the store's, if that is recorded and over ten minutes.
-    #[doc(hidden)]
     pub fn clock_skew(&self) -> Option<Skew> {
         split_skew(&self.host).1
     }
@@ -61,21 +57,18 @@ impl LogEpoch {
 
 impl Facts {
     /// `alarms` without the remarks.
-    #[doc(hidden)]
     pub fn plain_alarms(&self) -> impl Iterator<Item = &String> {
         let remarks = [FIRST_MISSING, MISSING_COUNT, WHOLE_SNAPSHOT];
         self.alarms.iter().filter(move |alarm| !remarks.iter().any(|name| alarm.starts_with(name)))
     }
 
     /// The lowest revision above the compaction that may lack records in the source.
-    #[doc(hidden)]
     pub fn first_missing_revision(&self) -> Option<i64> {
         let first = i64::try_from(self.remark(FIRST_MISSING)).ok().filter(|revision| *revision > 0);
         first.or((self.remark(MISSING_COUNT) > 0).then(|| self.compact_revision.max(0) + 1))
     }
 
     /// Sets [`Facts::first_missing_revision`].
-    #[doc(hidden)]
     pub fn set_first_missing_revision(&mut self, revision: Option<i64>) {
         self.set_remark(FIRST_MISSING, revision.map_or(0, i64::unsigned_abs));
     }
@@ -86,7 +79,6 @@ impl Facts {
     }
 
     /// Whether its source is known to have lost records, now or earlier.
-    #[doc(hidden)]
     pub fn shows_loss(&self) -> bool {
         self.first_missing_revision().is_some()
             || self.whole_snapshot() > 0
@@ -94,7 +86,6 @@ impl Facts {
     }
 
     /// The last snapshot that is known to be from before the source lost records; 0: none.
-    #[doc(hidden)]
     pub fn whole_snapshot(&self) -> u64 {
         self.remark(WHOLE_SNAPSHOT)
     }

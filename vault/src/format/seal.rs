@@ -150,7 +150,7 @@ pub struct DigestKey {
 }
 
 /// Length of a [`DigestKey`]'s secret.
-pub const DIGEST_KEY_BYTES: usize = 32;
+pub(crate) const DIGEST_KEY_BYTES: usize = 32;
 
 impl std::fmt::Debug for DigestKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -22,7 +22,6 @@ use crate::format::{MAX_CLEAR_BYTES, ROOT_NAME, decode_root};
 use crate::open::relief::Relief;
 use crate::open::relief::superseded::copy_marks;
 use crate::proto::ObjectKind;
-pub use crate::store::digest::has_digest;
 use crate::store::{MAX_LISTED, ObjectInfo, Store, StoreError};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -119,7 +118,6 @@ impl Vault {
     /// Like [`Vault::copy_to`], but takes the log and the packs before the mark of an earlier copy
     /// to be in the target, unless the objects at that mark are gone. Without a new commit, it
     /// takes all other objects to be there too.
-    #[doc(hidden)]
     #[crate::boxed(?Send)]
     pub async fn copy_after(
         &mut self,

@@ -135,7 +135,6 @@ impl Vault {
 
     /// How much each key id is needed for: old keys count only for the seeds that the first key
     /// does not open.
-    #[doc(hidden)]
     pub async fn key_needs(&self) -> Result<Vec<KeyUse>, ChainError> {
         self.key_uses_among(Some(&self.seeds_without_first_key().await?)).await
     }

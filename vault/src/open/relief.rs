@@ -15,7 +15,6 @@
 //! To remove a superseded chain by hand, delete `c/<relief>/` before `relief/<cluster>/<relief>*`;
 //! in the opposite order the remains count as another cluster.
 
-#[doc(hidden)]
 pub mod superseded;
 
 use crate::chain::access::AccessError;

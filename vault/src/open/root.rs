@@ -98,7 +98,6 @@ impl Vault {
 
 impl VaultError {
     /// Whether the root is missing or damaged while the vault may be intact.
-    #[doc(hidden)]
     pub fn is_root_lost(&self) -> bool {
         use VaultError::{Root, RootMissing};
         matches!(self, RootMissing { .. } | Root { source: ClearError::Damaged { .. }, .. })

@@ -11,7 +11,6 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 /// Memory that several readers share.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct MemoryBudget {
     free_kib: Arc<Semaphore>,
@@ -44,7 +43,6 @@ impl MemoryBudget {
 
 impl Store {
     /// The store for one reader. Its share is free again when the last clone is dropped.
-    #[doc(hidden)]
     #[must_use]
     pub fn within(self, budget: &MemoryBudget) -> Store {
         let share =
@@ -60,7 +58,6 @@ impl Store {
     }
 
     /// How long this reader has waited for its share so far. That is no fault of its store.
-    #[doc(hidden)]
     pub fn waited_for_memory(&self) -> Duration {
         let Some(Share { asked, permit, .. }) = self.share.as_deref() else {
             return Duration::ZERO;

@@ -14,8 +14,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 const MOST_MET: usize = 10_000;
 
 /// Whether an object can be read.
-#[doc(hidden)]
-#[non_exhaustive]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Condition {
     /// The store returns the right bytes.
@@ -43,7 +41,6 @@ impl Condition {
 }
 
 /// What is known of the objects of one store. An object without an entry counts as readable.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Damage(Mutex<Account>);
 
@@ -168,13 +165,11 @@ impl Damage {
 
 impl Store {
     /// What is known of this store's objects. Clones of the store share it.
-    #[doc(hidden)]
     pub fn damage(&self) -> &Damage {
         &self.damage
     }
 
     /// Reads an object, compares it with its SHA-256, and records the result.
-    #[doc(hidden)]
     pub async fn examine(&self, name: &str, sha256: &[u8]) -> Result<Condition, StoreError> {
         let condition = match has_digest(self, name, sha256).await {
             Ok(true) => Condition::Readable,

@@ -6,7 +6,11 @@ use aws_lc_rs::digest::{Context, SHA256};
 const PIECE_BYTES: u64 = 4 << 20;
 
 /// Whether an object exists and has this SHA-256.
-pub async fn has_digest(store: &Store, name: &str, digest: &[u8]) -> Result<bool, StoreError> {
+pub(crate) async fn has_digest(
+    store: &Store,
+    name: &str,
+    digest: &[u8],
+) -> Result<bool, StoreError> {
     read(store, name, digest, None).await
 }
 

@@ -122,7 +122,6 @@ impl Environment {
 
     /// The same with variables for what these stores take from the home directory, which the
     /// agent's unit does not see. The vault comes first, and then its replicas.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_home<'a>(&self, stores: impl IntoIterator<Item = &'a Address>) -> Environment {
         let mut all = Environment { home: None, ..self.clone() };
@@ -143,7 +142,6 @@ impl Environment {
     }
 
     /// Whether this variable names a file that the agent's unit would not find.
-    #[doc(hidden)]
     pub fn names_hidden_file(name: &str, value: &str) -> bool {
         PUBLIC_FILES.iter().chain(&SECRET_FILES).any(|known| name.ends_with(known))
             && is_hidden(Path::new(value))

@@ -7,14 +7,20 @@ use super::damage::Condition;
 use super::error_response::{CREDENTIALS, ErrorResponse, server};
 use std::error::Error as _;
 
-// The advice tells these kinds of `Denied` apart.
-/// What to do about an object in an archive.
-const ARCHIVED: &str = "restore it from the archive first, and exclude vaults from such rules";
-/// What to do about an object that is refused while others are returned.
-const FORBIDDEN: &str = "other objects can be read, so check the permissions of this one";
 /// What to do if a directory refuses a call.
 const PERMISSIONS: &str =
     "check owner and permissions of the directory, and the user of this process";
+
+/// What a store has denied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Denial {
+    /// This call, because of the credentials or of one object.
+    Rights,
+    /// One object, which is archived, or forbidden while others can be read.
+    Object,
+    /// Something else, which the error names.
+    Other,
+}
 
 /// Why a call to a store failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -81,6 +87,8 @@ pub enum StoreError {
         detail: String,
         /// What to do.
         advice: String,
+        /// What is denied.
+        kind: Denial,
     },
     /// A retention policy or a lock forbids replacing or deleting the object yet.
     #[error("{name}: the store's retention policy protects it: {detail}")]
@@ -154,13 +162,11 @@ impl StoreError {
 
     /// Whether the store has the object but does not return it: it is archived, or forbidden while
     /// other objects can be read. That is no loss.
-    #[doc(hidden)]
     pub fn is_unavailable(&self) -> bool {
-        self.is_denied_with(&[ARCHIVED, FORBIDDEN])
+        matches!(self, StoreError::Denied { kind: Denial::Object, .. })
     }
 
     /// Whether a reader must do without the object. Who deletes asks [`StoreError::is_loss`].
-    #[doc(hidden)]
     pub fn is_lost_or_unavailable(&self) -> bool {
         self.is_loss() || self.is_unavailable()
     }
@@ -184,31 +190,33 @@ impl StoreError {
     /// The error of an object in an archive.
     pub(super) fn archived(name: String) -> StoreError {
         let detail = "a lifecycle rule moved it to an archive".to_owned();
-        StoreError::Denied { name, detail, advice: ARCHIVED.to_owned() }
+        let advice = "restore it from the archive first, and exclude vaults from such rules".into();
+        StoreError::Denied { name, detail, advice, kind: Denial::Object }
     }
 
     /// Whether it is a refusal that may concern the credentials or only one object.
     pub(super) fn is_refusal(&self) -> bool {
-        self.is_denied_with(&[CREDENTIALS, PERMISSIONS])
+        matches!(self, StoreError::Denied { kind: Denial::Rights, .. })
     }
 
     /// Turns a refusal into that of a single object. Other errors stay as they are.
     pub(super) fn into_forbidden(mut self) -> StoreError {
-        if self.is_refusal()
-            && let StoreError::Denied { advice, .. } = &mut self
-        {
-            FORBIDDEN.clone_into(advice);
+        if let StoreError::Denied { advice, kind: kind @ Denial::Rights, .. } = &mut self {
+            *kind = Denial::Object;
+            *advice = "other objects can be read, so check the permissions of this one".into();
         }
         self
-    }
-
-    fn is_denied_with(&self, kinds: &[&str]) -> bool {
-        matches!(self, StoreError::Denied { advice, .. } if kinds.contains(&advice.as_str()))
     }
 
     /// Whether the object does not exist.
     pub fn is_not_found(&self) -> bool {
         matches!(self, StoreError::NotFound { .. })
+    }
+
+    /// A store lists an absent folder as empty, so a 404 comes from another server.
+    pub(super) fn of_listing(self) -> StoreError {
+        let StoreError::NotFound { name } = self else { return self };
+        StoreError::Unreachable { name, detail: "it answers a listing with 404".to_owned() }
     }
 
     /// Whether the name was taken.
@@ -222,7 +230,8 @@ pub(crate) fn classify(name: &str, error: &object_store::Error) -> StoreError {
     use object_store::Error as E;
     let text = error.to_string();
     if let Some((detail, advice)) = lacking_setting(&text, error) {
-        return StoreError::Denied { name: name.to_owned(), detail, advice: advice.to_owned() };
+        let (name, advice) = (name.to_owned(), advice.to_owned());
+        return StoreError::Denied { name, detail, advice, kind: Denial::Other };
     }
     let answer = ErrorResponse::find(&text);
     if let Some(known) = answer.and_then(|answer| answer.store_error(name)) {
@@ -315,7 +324,7 @@ fn classify_io(name: String, error: &std::io::Error, server: Option<&str>) -> St
         K::StorageFull | K::QuotaExceeded | K::FileTooLarge => StoreError::Full { name, detail },
         K::PermissionDenied | K::ReadOnlyFilesystem => {
             let advice = if server.is_some() { CREDENTIALS } else { PERMISSIONS };
-            StoreError::Denied { name, detail, advice: advice.to_owned() }
+            StoreError::Denied { name, detail, advice: advice.to_owned(), kind: Denial::Rights }
         }
         K::Unsupported => StoreError::Unsupported { name, detail },
         K::NotFound => StoreError::NotFound { name },

@@ -4,6 +4,7 @@
 //! host and port.
 
 use super::StoreError;
+use super::error::Denial;
 
 /// The texts of object_store before an error response.
 const STATUS: &str = "Server returned non-2xx status code: ";
@@ -115,7 +116,7 @@ impl<'a> ErrorResponse<'a> {
         }
         let name = name.to_owned();
         let denied = |detail: String, advice: String| {
-            Some(StoreError::Denied { name: name.clone(), detail, advice })
+            Some(StoreError::Denied { name: name.clone(), detail, advice, kind: Denial::Other })
         };
         match (self.status, code) {
             (_, "NoSuchBucket" | "ContainerNotFound") => Some(StoreError::NoBucket {
@@ -168,7 +169,7 @@ impl<'a> ErrorResponse<'a> {
             _ if self.is_full(code) => Some(StoreError::Full { name, detail: self.brief() }),
             (401 | 403, _)
             | (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "InvalidToken") => {
-                denied(self.brief(), CREDENTIALS.to_owned())
+                Some(self.of_rights(name))
             }
             (416, _) => Some(StoreError::Size { name, detail: self.brief() }),
             (405 | 501, _) => Some(StoreError::Unsupported { name, detail: self.brief() }),
@@ -182,6 +183,11 @@ impl<'a> ErrorResponse<'a> {
         }
     }
 
+    fn of_rights(&self, name: String) -> StoreError {
+        let (detail, advice) = (self.brief(), CREDENTIALS.to_owned());
+        StoreError::Denied { name, detail, advice, kind: Denial::Rights }
+    }
+
     /// STS exchanges a web identity for keys.
     fn of_sts(&self, name: String, code: &str) -> StoreError {
         if code == "IDPCommunicationError" {
@@ -190,7 +196,7 @@ impl<'a> ErrorResponse<'a> {
         let detail = format!("STS refuses the web identity: {}", self.brief());
         let advice = "check AWS_ROLE_ARN, the role's trust policy and identity provider, and the \
                       token in AWS_WEB_IDENTITY_TOKEN_FILE";
-        StoreError::Denied { name, detail, advice: advice.to_owned() }
+        StoreError::Denied { name, detail, advice: advice.to_owned(), kind: Denial::Other }
     }
 
     /// Stores report a full disk or quota with many codes: 403 QuotaExceeded, 507
@@ -214,7 +220,7 @@ impl<'a> ErrorResponse<'a> {
             None => ("the bucket is in another region".to_owned(), "its region".to_owned()),
         };
         let advice = format!("set AWS_REGION to {advice}");
-        StoreError::Denied { name, detail, advice }
+        StoreError::Denied { name, detail, advice, kind: Denial::Other }
     }
 }
 

@@ -33,6 +33,8 @@ pub(super) fn connect(bucket: &str, environment: &Environment) -> Result<Connect
     for (key, value) in environment.settings("GOOGLE_") {
         builder = builder.with_config(key, value);
     }
+    // Batches need the JSON interface, which not every endpoint has.
+    let builder = builder.with_disable_bulk_delete(true);
     let builder = builder.with_http_connector(Impatient(LIMIT)).with_bucket_name(bucket);
     let client = builder.build().map_err(|cause| {
         let detail = match unsupported_type(environment) {

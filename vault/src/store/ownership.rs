@@ -63,7 +63,7 @@ pub fn adopt_owner(file: &File, folder: &Path) -> io::Result<Option<Metadata>> {
 ///
 /// # Errors
 /// The system's.
-pub fn create_folders(path: &Path) -> io::Result<()> {
+pub(crate) fn create_folders(path: &Path) -> io::Result<()> {
     create(path, 0o777, adopt)
 }
 
@@ -117,19 +117,16 @@ fn is_refusal(error: &io::Error) -> bool {
 /// # Errors
 /// The system's. The file is unchanged then.
 pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let (folder, mut fresh) =
-        (path.parent().unwrap_or(Path::new(".")), path.as_os_str().to_owned());
-    fresh.push(".new");
-    // A file that an interrupted call has left may belong to another user.
-    let _ = std::fs::remove_file(&fresh);
-    let write = || {
-        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&fresh)?;
-        adopt_owner(&file, folder)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        std::fs::rename(&fresh, path)
-    };
-    write().inspect_err(|_| drop(std::fs::remove_file(&fresh)))?;
+    let folder = &std::path::absolute(path)?.with_file_name("");
+    let name = path.file_name().unwrap_or_default();
+    // With a fixed name, interrupted calls leave only one file. It may belong to another user.
+    let _ = std::fs::remove_file(folder.join(format!("{}.new", name.display())));
+    let mut builder = tempfile::Builder::new();
+    let mut file = builder.prefix(name).rand_bytes(0).suffix(".new").tempfile_in(folder)?;
+    adopt_owner(file.as_file(), folder)?;
+    file.write_all(bytes)?;
+    file.as_file().sync_all()?;
+    file.persist(path)?;
     File::open(folder)?.sync_all()
 }
 

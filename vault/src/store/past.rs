@@ -279,6 +279,7 @@ impl Store {
             name: self.full(name),
             detail: "with --as-of it is only read".to_owned(),
             advice: "copy it to another place with `holdfast vault copy`".to_owned(),
+            kind: super::error::Denial::Other,
         };
         self.past.as_ref().map(refusal).map_or(Ok(()), Err)
     }

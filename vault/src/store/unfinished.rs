@@ -17,7 +17,7 @@ const LIMIT: usize = 100_000;
 
 /// An upload that was neither finished nor aborted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UnfinishedUpload {
+pub(crate) struct UnfinishedUpload {
     /// The object's name, relative to the store's address.
     pub name: String,
     /// The store's id of the upload.
@@ -31,7 +31,7 @@ impl Store {
     ///
     /// # Errors
     /// `Unsupported` or `Denied` if the bucket does not list them for these credentials.
-    pub async fn unfinished_uploads(
+    pub(crate) async fn unfinished_uploads(
         &self,
         prefix: &str,
     ) -> Result<Vec<UnfinishedUpload>, StoreError> {

@@ -7,7 +7,7 @@
 use super::{JobResult, Worker};
 use crate::config::DrillConfig;
 use crate::daemon::cycle::{Ending, Job};
-use crate::report::metrics::{StepLabel, seconds};
+use crate::report::metrics::seconds;
 use crate::report::state::{DrillFailure, DrillTarget};
 use crate::stores::{files, findings};
 use crate::vaults::{self, damage};
@@ -169,9 +169,8 @@ impl Worker {
     fn record_report(&self, report: &DrillReport) {
         let metrics = &self.context.metrics;
         for step in &report.steps {
-            let label = StepLabel { step: step.name.clone() };
             let took = seconds(i64::try_from(step.milliseconds).unwrap_or(i64::MAX));
-            metrics.drill_step_seconds.get_or_create(&label).set(took);
+            metrics.drill_step_seconds.with_label_values(&[&step.name]).set(took);
         }
         let recovery_ms = report.recovery_ms.and_then(|ms| i64::try_from(ms).ok());
         if let Some(recovery_ms) = recovery_ms {

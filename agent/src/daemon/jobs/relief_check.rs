@@ -21,7 +21,7 @@ use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::{ChainError, Names};
 use holdfast_vault::format::ClusterId;
 use holdfast_vault::init::VaultError;
-use holdfast_vault::relief::superseded::{MarkedRelief, delete_stale_marks, marked_reliefs};
+use holdfast_vault::relief::superseded::{MarkedRelief, marked_reliefs};
 use holdfast_vault::{Store, StoreError, Vault};
 use std::ops::Range;
 
@@ -126,15 +126,6 @@ impl ReliefChains {
             let opened = vaults::open_cluster(&context.config, &context.connect, which).await;
             let is_locked = self.note_access(chain, &opened);
             let is_superseded = chain.is_superseded(vault.chain(), vault.head().number).await;
-            // The prune of an earlier release would raise the floor past a stale mark.
-            if !is_superseded
-                && chain.has_marks()
-                && let Some(round) = &mut round
-                && let Err(error) = delete_stale_marks(vault.chain()).await
-            {
-                let text = format!("a stale mark of a fallback chain cannot be deleted: {error}");
-                round.report.warnings.push(text);
-            }
             match &mut round {
                 _ if is_superseded => {}
                 Some(round) if round.takes_over || !is_locked => {

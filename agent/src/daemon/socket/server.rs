@@ -1,8 +1,8 @@
 //! The agent's side of its socket: creates the socket's file and hands requests to the main loop.
 
 use super::{
-    Answer, ENDING, MOST_REQUESTS, REQUEST_LIMIT_BYTES, REQUEST_TIMEOUT, Request, SOCKET,
-    UNREADABLE, address, line,
+    Answer, ENDING, MOST_REQUESTS, REQUEST_LIMIT_BYTES, REQUEST_TIMEOUT, Request, SOCKET, address,
+    line,
 };
 use serde::de::DeserializeOwned;
 use std::fs::{File, Permissions};
@@ -126,7 +126,7 @@ async fn connection<R: DeserializeOwned>(
     let mut limited = (&mut reading).take(REQUEST_LIMIT_BYTES);
     tokio::time::timeout(REQUEST_TIMEOUT, limited.read_until(b'\n', &mut received)).await??;
     let answer = match serde_json::from_slice(&received) {
-        Err(error) => Answer::Refused(format!("{UNREADABLE}: {error}")),
+        Err(error) => Answer::Refused(format!("this agent cannot read the request: {error}")),
         Ok(request) => {
             let (answer, mut answered) = oneshot::channel();
             let ending = || Answer::Refused(ENDING.to_owned());

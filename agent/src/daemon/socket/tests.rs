@@ -7,7 +7,12 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
 fn round(vault: &str) -> Request {
-    Request::Round { vault: vault.to_owned(), take_over: false }
+    Request::Round {
+        vault: vault.to_owned(),
+        take_over: false,
+        is_for_reclaim: false,
+        reads_kind: false,
+    }
 }
 
 /// An agent that refuses every round with the vault's name.

@@ -3,7 +3,7 @@
 //! No shell interprets any part of the message. The store's credentials are not in the program's
 //! environment. When the timeout ends the program, everything it started ends too.
 
-use super::Notice;
+use super::Message;
 use crate::config::{HooksConfig, sandbox};
 use holdfast_vault::store::Environment;
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -44,7 +44,7 @@ impl CommandHook {
     }
 
     /// Runs the program. Its output goes to standard error, like the agent's log.
-    pub(super) async fn send(&self, message: &Notice) -> Result<String, String> {
+    pub(super) async fn send(&self, message: &Message) -> Result<String, String> {
         let name = self.program.display();
         let mut input = serde_json::to_vec(message).map_err(|error| error.to_string())?;
         input.push(b'\n');
@@ -77,7 +77,7 @@ impl CommandHook {
         }
     }
 
-    fn start(&self, message: &Notice) -> io::Result<Child> {
+    fn start(&self, message: &Message) -> io::Result<Child> {
         let mut command = Command::new(&self.program);
         for (name, _) in std::env::vars_os() {
             if is_withheld(&name.to_string_lossy()) {

@@ -5,7 +5,7 @@
 //!
 //! Resolutions for Alertmanager are backdated five minutes to allow for clock skew.
 
-use super::message::{Notice, Topic, URGENT};
+use super::message::{Event, Message, URGENT};
 use crate::config::Format;
 use holdfast_vault::access::sha256;
 use holdfast_vault::format::hex;
@@ -26,7 +26,7 @@ pub(super) enum Request {
     /// A POST of JSON.
     Json(Value),
     /// The default payload, with its fields in their order.
-    Whole(Box<Notice>),
+    Whole(Box<Message>),
     /// A POST of text to the URL with this further part, if any.
     Text(Option<&'static str>, String),
     Get,
@@ -46,15 +46,16 @@ impl Format {
     /// `notified`: the kinds of problems that the receiver knows.
     pub(super) fn requests(
         self,
-        message: &Notice,
+        message: &Message,
         notified: &[String],
         now: Timestamp,
     ) -> Vec<Request> {
         let text = &message.text;
         let one = match self {
-            Format::Holdfast => {
-                Request::Whole(Box::new(Notice { text: without_mentions(text), ..message.clone() }))
-            }
+            Format::Holdfast => Request::Whole(Box::new(Message {
+                text: without_mentions(text),
+                ..message.clone()
+            })),
             Format::Slack => {
                 let text =
                     cut(text, 7000).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
@@ -71,19 +72,19 @@ impl Format {
             Format::Teams => Request::Json(card(&cut(text, 4000))),
             Format::Healthchecks => {
                 let part = match message.event {
-                    Topic::Failure => Some("fail"),
-                    Topic::Recovery => None,
-                    Topic::Test
-                    | Topic::Deletion
-                    | Topic::Restore
-                    | Topic::Key
-                    | Topic::Shortfall
-                    | Topic::Care
-                    | Topic::CareEnded => Some("log"),
+                    Event::Failure => Some("fail"),
+                    Event::Recovery => None,
+                    Event::Test
+                    | Event::Deletion
+                    | Event::Restore
+                    | Event::Key
+                    | Event::Shortfall
+                    | Event::Care
+                    | Event::CareEnded => Some("log"),
                 };
                 Request::Text(part, cut(text, 10_000))
             }
-            Format::Heartbeat if message.event == Topic::Recovery => Request::Get,
+            Format::Heartbeat if message.event == Event::Recovery => Request::Get,
             Format::Heartbeat => return Vec::new(),
             Format::Alertmanager => {
                 let alerts: Vec<_> = alerts(message, notified)
@@ -109,14 +110,14 @@ struct Alert<'m> {
 }
 
 /// The current alerts, then those that have ended.
-fn alerts<'m>(message: &'m Notice, notified: &'m [String]) -> impl Iterator<Item = Alert<'m>> {
+fn alerts<'m>(message: &'m Message, notified: &'m [String]) -> impl Iterator<Item = Alert<'m>> {
     let single = match message.event {
-        Topic::Test => Some("test"),
-        Topic::Deletion => Some("deletion"),
-        Topic::Restore => Some("restore"),
-        Topic::Key => Some("key"),
-        Topic::Shortfall => Some("shortfall"),
-        Topic::Failure | Topic::Recovery | Topic::Care | Topic::CareEnded => None,
+        Event::Test => Some("test"),
+        Event::Deletion => Some("deletion"),
+        Event::Restore => Some("restore"),
+        Event::Key => Some("key"),
+        Event::Shortfall => Some("shortfall"),
+        Event::Failure | Event::Recovery | Event::Care | Event::CareEnded => None,
     };
     let single = single.map(|kind| Alert { kind, text: Some(message.text.clone()) });
     let current =
@@ -125,25 +126,25 @@ fn alerts<'m>(message: &'m Notice, notified: &'m [String]) -> impl Iterator<Item
     single.into_iter().chain(current).chain(ended.map(|kind| Alert { kind, text: None }))
 }
 
-fn severity(message: &Notice, alert: &Alert<'_>) -> &'static str {
+fn severity(message: &Message, alert: &Alert<'_>) -> &'static str {
     match message.event {
-        Topic::Test => "info",
-        Topic::Deletion | Topic::Restore | Topic::Key | Topic::Shortfall => "warning",
-        Topic::Care | Topic::CareEnded if !alert.kind.ends_with(URGENT) => "warning",
-        Topic::Failure | Topic::Recovery | Topic::Care | Topic::CareEnded => "critical",
+        Event::Test => "info",
+        Event::Deletion | Event::Restore | Event::Key | Event::Shortfall => "warning",
+        Event::Care | Event::CareEnded if !alert.kind.ends_with(URGENT) => "warning",
+        Event::Failure | Event::Recovery | Event::Care | Event::CareEnded => "critical",
     }
 }
 
 /// The cluster is no label, because its id is unknown before the first round.
-fn for_alertmanager(message: &Notice, alert: &Alert<'_>, now: Timestamp) -> Value {
+fn for_alertmanager(message: &Message, alert: &Alert<'_>, now: Timestamp) -> Value {
     let (name, lasts) = match (message.event, &alert.text) {
-        (Topic::Test, _) => ("HoldfastTest", TEST_LASTS),
-        (Topic::Deletion, _) => ("HoldfastObjectsDeleted", EVENT_LASTS),
-        (Topic::Restore, _) => ("HoldfastClusterRestored", EVENT_LASTS),
-        (Topic::Key, _) => ("HoldfastNewKey", EVENT_LASTS),
-        (Topic::Shortfall, _) => ("HoldfastShortfall", EVENT_LASTS),
-        (Topic::Care, Some(_)) => ("HoldfastEtcdNeedsCare", ALERT_LASTS),
-        (Topic::Care | Topic::CareEnded, _) => ("HoldfastEtcdNeedsCare", -CLOCKS_DIFFER),
+        (Event::Test, _) => ("HoldfastTest", TEST_LASTS),
+        (Event::Deletion, _) => ("HoldfastObjectsDeleted", EVENT_LASTS),
+        (Event::Restore, _) => ("HoldfastClusterRestored", EVENT_LASTS),
+        (Event::Key, _) => ("HoldfastNewKey", EVENT_LASTS),
+        (Event::Shortfall, _) => ("HoldfastShortfall", EVENT_LASTS),
+        (Event::Care, Some(_)) => ("HoldfastEtcdNeedsCare", ALERT_LASTS),
+        (Event::Care | Event::CareEnded, _) => ("HoldfastEtcdNeedsCare", -CLOCKS_DIFFER),
         (_, Some(_)) => ("HoldfastNotProtected", ALERT_LASTS),
         (_, None) => ("HoldfastNotProtected", -CLOCKS_DIFFER),
     };
@@ -161,7 +162,7 @@ fn for_alertmanager(message: &Notice, alert: &Alert<'_>, now: Timestamp) -> Valu
         "startsAt": format!("{:.3}", now.min(ends)),
         "endsAt": format!("{ends:.3}"),
     });
-    if matches!(message.event, Topic::Deletion | Topic::Restore | Topic::Key | Topic::Shortfall) {
+    if matches!(message.event, Event::Deletion | Event::Restore | Event::Key | Event::Shortfall) {
         // Otherwise a second event would count as the first one again.
         body["labels"]["time"] = message.time.clone().into();
     }
@@ -169,11 +170,11 @@ fn for_alertmanager(message: &Notice, alert: &Alert<'_>, now: Timestamp) -> Valu
 }
 
 /// Without the routing key.
-fn for_pagerduty(message: &Notice, alert: &Alert<'_>) -> Value {
+fn for_pagerduty(message: &Message, alert: &Alert<'_>) -> Value {
     let agent = sha256(format!("{}\n{}", message.host, message.vault).as_bytes());
     let time = if matches!(
         message.event,
-        Topic::Deletion | Topic::Restore | Topic::Key | Topic::Shortfall
+        Event::Deletion | Event::Restore | Event::Key | Event::Shortfall
     ) {
         &message.time
     } else {

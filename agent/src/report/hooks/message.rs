@@ -45,18 +45,6 @@ pub enum Event {
     Deletion,
     /// `holdfast run` has replaced the cluster, which may have lost writes.
     Restore,
-}
-
-/// Why a hook is called: an [`Event`], or one of the later reasons, which that released type cannot
-/// gain.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) enum Topic {
-    Failure,
-    Recovery,
-    Test,
-    Deletion,
-    Restore,
     /// The vault has a new first key.
     Key,
     /// The vault keeps less than its policy promises.
@@ -67,27 +55,12 @@ pub(super) enum Topic {
     CareEnded,
 }
 
-impl From<Event> for Topic {
-    fn from(event: Event) -> Topic {
-        match event {
-            Event::Failure => Topic::Failure,
-            Event::Recovery => Topic::Recovery,
-            Event::Test => Topic::Test,
-            Event::Deletion => Topic::Deletion,
-            Event::Restore => Topic::Restore,
-        }
-    }
-}
-
-/// What hooks are sent.
-pub(super) type Notice = Message<Topic>;
-
 /// The body of a webhook, and a command's standard input.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Message<E = Event> {
+pub struct Message {
     /// Why it is sent.
-    pub event: E,
+    pub event: Event,
     /// `failing` or `ok`.
     pub state: &'static str,
     /// A summary in one line.
@@ -208,49 +181,35 @@ pub(super) fn event(notified: &[String], status: &HookStatus) -> Option<Event> {
 }
 
 impl Message {
-    /// A message about this status.
-    pub fn new(event: Event, status: &HookStatus, now: Timestamp) -> Message {
-        Message::with_text(event, &usual_text(event, status), status, now)
-    }
-}
-
-fn usual_text(event: Event, status: &HookStatus) -> String {
-    match event {
-        Event::Failure => status.problems.join("; "),
-        Event::Recovery => "all is well again".to_owned(),
-        Event::Test => "this is a test".to_owned(),
-        Event::Deletion => "objects were deleted".to_owned(),
-        Event::Restore => "the cluster was restored".to_owned(),
-    }
-}
-
-impl Notice {
-    /// A message about this status.
-    pub(super) fn of_status(event: Event, status: &HookStatus, now: Timestamp) -> Notice {
+    /// A message about this status: a failure, a recovery or a test.
+    pub(super) fn of_status(event: Event, status: &HookStatus, now: Timestamp) -> Message {
         let Some(texts) = &status.care else {
-            return Message::with_text(event.into(), &usual_text(event, status), status, now);
+            let text = match event {
+                Event::Failure => &status.problems.join("; "),
+                Event::Recovery => "all is well again",
+                _ => "this is a test",
+            };
+            return Message::with_text(event, text, status, now);
         };
-        let (topic, text) = match event {
-            Event::Failure => (Topic::Care, format!("etcd needs care: {texts}")),
-            _ => (Topic::CareEnded, "etcd no longer needs care".to_owned()),
+        let (event, text) = match event {
+            Event::Failure => (Event::Care, format!("etcd needs care: {texts}")),
+            _ => (Event::CareEnded, "etcd no longer needs care".to_owned()),
         };
         let state = if status.problems.is_empty() { "ok" } else { "failing" };
-        Message { state, ..Message::with_text(topic, &text, status, now) }
+        Message { state, ..Message::with_text(event, &text, status, now) }
     }
 
     /// A message about an event that is no state. The status has no part in its text.
     pub(super) fn of_event(
-        event: Topic,
+        event: Event,
         text: &str,
         status: &HookStatus,
         now: Timestamp,
-    ) -> Notice {
+    ) -> Message {
         Message { by_kind: BTreeMap::new(), ..Message::with_text(event, text, status, now) }
     }
-}
 
-impl<E> Message<E> {
-    fn with_text(event: E, text: &str, status: &HookStatus, now: Timestamp) -> Message<E> {
+    fn with_text(event: Event, text: &str, status: &HookStatus, now: Timestamp) -> Message {
         let message = Message {
             event,
             by_kind: status.by_kind.clone(),

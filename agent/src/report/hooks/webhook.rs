@@ -3,7 +3,7 @@
 //! The headers may hold a token, and the address itself may be secret, so errors name neither.
 //! Redirects are not followed, so neither reaches another server.
 
-use super::Notice;
+use super::Message;
 use super::formats::Request;
 use crate::config::{Format, Receiver};
 use holdfast_policies::document::read_text;
@@ -29,7 +29,7 @@ impl Webhook {
     /// time, so that renewed ones are used.
     pub(super) async fn send(
         &self,
-        message: &Notice,
+        message: &Message,
         notified: &[String],
     ) -> Result<Option<String>, String> {
         let mut answer = None;

@@ -2,10 +2,10 @@
 
 use super::gauge;
 use super::known::Persistent;
+use super::table::{metric, sample};
 use holdfast_policies::promise::Shortfall;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
+use prometheus::IntGaugeVec;
+use prometheus::core::Collector;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -15,23 +15,30 @@ const HOLE_PREFIX: &str = "holeFrom";
 const MAX_HOLES: usize = 64;
 
 /// The number of shortfalls of each kind. Clones are the same metric.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(crate) struct Shortfalls {
-    counts: Family<[(&'static str, &'static str); 1], Gauge>,
+    counts: IntGaugeVec,
     /// The beginning and the end of each hole that was shown last.
     holes: Arc<Mutex<Vec<(i64, i64)>>>,
 }
 
-impl Shortfalls {
-    pub(super) fn register(&self, registry: &mut Registry) {
+impl Default for Shortfalls {
+    fn default() -> Shortfalls {
         let help = "Ways in which the backups fall short of the configuration: window, replica \
             or log_writer";
-        registry.register("shortfalls", help, self.counts.clone());
+        Shortfalls { counts: metric("shortfalls", &["kind"], help), holes: Arc::default() }
+    }
+}
+
+impl Shortfalls {
+    pub(super) fn collectors(&self) -> Vec<&dyn Collector> {
+        vec![&self.counts]
     }
 
     /// The number of shortfalls of one kind.
+    #[expect(clippy::cast_possible_truncation, reason = "it is a count")]
     pub(crate) fn of(&self, kind: &'static str) -> i64 {
-        self.counts.get(&[("kind", kind)]).map_or(0, |count| count.get())
+        sample(&self.counts, kind).map_or(0, |count| count as i64)
     }
 
     /// Shows these shortfalls, and gives the kinds that have a new one.
@@ -40,7 +47,8 @@ impl Shortfalls {
         let has_new = |kind: &&'static str| {
             let count = shortfalls.iter().filter(|shortfall| shortfall.kind() == *kind).count();
             let count = gauge(count as u64);
-            let before = self.counts.get_or_create(&[("kind", *kind)]).set(count);
+            let before = self.of(kind);
+            self.counts.with_label_values(&[kind]).set(count);
             before < count || *kind == "window" && has_new_hole
         };
         Shortfall::KINDS.into_iter().filter(has_new).collect()
@@ -95,7 +103,7 @@ impl Persistent for Shortfalls {
     }
 
     fn read(&self, written: i64) {
-        self.counts.get_or_create(&[("kind", "window")]).set(written);
+        self.counts.with_label_values(&["window"]).set(written);
     }
 }
 

@@ -209,7 +209,7 @@ impl World {
             }
             Step::Start(start) => {
                 state.last_checked = start;
-                state.record.unchecked = Some(start).filter(|_| self.flaw != Some(Flaw::NoFloor));
+                state.record.unchecked = (self.flaw != Some(Flaw::NoFloor)).then_some(start);
                 self.start(index);
             }
             Step::Unchecked(start) => self.record_start(index, Some(start)),
@@ -260,7 +260,7 @@ impl World {
                 self.content(index) == self.content(other) || self.flaw == Some(Flaw::NoComparison);
             let result = if is_equal { Comparison::Equal } else { Comparison::Differs };
             (!is_equal).then(|| self.count("found members that differ"));
-            let process = self.nodes[other].state.process();
+            let process = self.nodes[other].state.process_id;
             self.nodes[index].state.compared.insert(process, result);
         }
     }

@@ -217,13 +217,11 @@ impl Planner<'_> {
 
 impl Plan<'_> {
     /// The volumes and volume snapshots at risk, each with the reason.
-    #[doc(hidden)]
     pub fn risks(&self) -> impl Iterator<Item = (&Place, String)> {
         self.risks.iter().map(|risk| (&risk.place, risk.describe()))
     }
 
     /// Saves those, and does nothing else.
-    #[doc(hidden)]
     pub async fn retain(&self, _: &Permit, tell: &dyn Fn(&str)) -> Report {
         let each = self.risks.iter().map(async |Risk { place, was, .. }| {
             let Terms { policy, policy_name, .. } = terms(place);

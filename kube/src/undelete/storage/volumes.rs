@@ -40,7 +40,7 @@ pub(in crate::undelete) enum Binding {
 }
 
 /// The volume of a claim; `None` if it is no claim, or had none.
-pub fn volume_of(old: &Object) -> Option<Place> {
+pub(crate) fn volume_of(old: &Object) -> Option<Place> {
     let name = old.text("/spec/volumeName");
     (old.built_in_kind() == "PersistentVolumeClaim" && !name.is_empty())
         .then(|| Place::new(VOLUMES, "", name))

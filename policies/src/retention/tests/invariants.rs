@@ -66,7 +66,7 @@ fn stamp(rule: Rule, time_ms: i64, zone: &Zone) -> String {
         Rule::Yearly => "%Y",
     };
     let at = Timestamp::from_millisecond(time_ms).unwrap();
-    at.to_zoned(zone.rules().clone()).strftime(format).to_string()
+    at.to_zoned_datetime(zone.rules().clone()).strftime(format).to_string()
 }
 
 proptest! {

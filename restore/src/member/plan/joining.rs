@@ -77,7 +77,7 @@ impl Joining {
     }
 
     /// The command that grows the cluster again, for a shell.
-    pub fn grow_line(&self) -> Option<String> {
+    pub(crate) fn grow_line(&self) -> Option<String> {
         self.grow.as_deref().map(shell_line)
     }
 

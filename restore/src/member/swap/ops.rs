@@ -1,11 +1,11 @@
 //! The file operations of a swap, as a trait, so that tests can simulate a crash at each of them.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, lchown};
-use std::path::{Path, PathBuf};
+use std::io::{self};
+use std::os::unix::fs::{MetadataExt, lchown};
+use std::path::Path;
 
-use holdfast_vault::ownership::adopt_owner;
+use holdfast_vault::ownership::replace_file;
 
 /// Operations on files and directories. Each is durable when it returns.
 pub trait DirectoryOps {
@@ -46,16 +46,7 @@ impl DirectoryOps for DurableOps {
     }
 
     fn replace_file(&mut self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        let mut next = path.as_os_str().to_owned();
-        next.push(".new");
-        let next = PathBuf::from(next);
-        let mut options = fs::OpenOptions::new();
-        let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&next)?;
-        file.write_all(bytes)?;
-        adopt_owner(&file, path.parent().unwrap_or(Path::new("")))?;
-        file.sync_all()?;
-        fs::rename(&next, path)?;
-        sync_parent(path)
+        replace_file(path, bytes)
     }
 
     fn remove_file(&mut self, path: &Path) -> io::Result<()> {

@@ -150,7 +150,7 @@ impl Place {
     }
 
     /// The journal's path.
-    pub fn journal_path(&self) -> PathBuf {
+    pub(crate) fn journal_path(&self) -> PathBuf {
         suffixed(&self.target, JOURNAL)
     }
 

@@ -27,13 +27,13 @@ pub struct Certificate {
 
 impl Certificate {
     /// All certificates in a PEM file.
-    pub fn all_in(pem: &[u8]) -> Vec<Certificate> {
+    pub(crate) fn all_in(pem: &[u8]) -> Vec<Certificate> {
         let blocks = Pem::iter_from_buffer(pem).map_while(Result::ok);
         blocks.filter(|it| it.label == "CERTIFICATE").filter_map(|it| Self::of(&it)).collect()
     }
 
     /// The one that counts in a file: the first, or of several authorities the one that lasts.
-    pub fn main_in(pem: &[u8]) -> Option<Certificate> {
+    pub(crate) fn main_in(pem: &[u8]) -> Option<Certificate> {
         let all = Certificate::all_in(pem);
         match all.first()?.is_authority {
             true => all.into_iter().max_by_key(|it| it.until_ms),
@@ -74,7 +74,7 @@ impl Certificate {
     }
 
     /// Whether it names another key as its issuer's than those of these authorities.
-    pub fn is_foreign_to(&self, authorities: &[Certificate]) -> bool {
+    pub(crate) fn is_foreign_to(&self, authorities: &[Certificate]) -> bool {
         let differs = |it: &Certificate| it.key_id.is_some() && it.key_id != self.issuer_key_id;
         self.issuer_key_id.is_some() && !authorities.is_empty() && authorities.iter().all(differs)
     }

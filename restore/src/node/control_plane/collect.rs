@@ -21,7 +21,7 @@ use super::unit::{OWN_UNITS, Unit, is_packaged};
 use holdfast_kube::encryption::keys_in;
 
 /// The agent's unit.
-pub const AGENT_UNIT: &str = "holdfast-agent";
+pub(crate) const AGENT_UNIT: &str = "holdfast-agent";
 /// Where systemd looks for a program.
 const PATH: [&str; 6] =
     ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];

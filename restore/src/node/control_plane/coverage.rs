@@ -115,7 +115,7 @@ pub fn keys_of(node: &NodeFiles) -> Vec<Key> {
 ///
 /// # Errors
 /// The store or the key service is away.
-pub async fn find_keys<T>(
+pub(crate) async fn find_keys<T>(
     chain: &Chain,
     wanted: &mut Vec<T>,
     fits: impl Fn(&Key, &T) -> bool,
@@ -173,7 +173,7 @@ pub struct Expiry {
 impl Coverage {
     /// Adds what a drill has found by trying the keys. A stored key of the right name may have
     /// another secret.
-    pub fn add_findings(&mut self, drill: &Report) {
+    pub(crate) fn add_findings(&mut self, drill: &Report) {
         let is_new = |id: &&String| self.stores_files && !self.lacking_keys.contains(id);
         for id in Vec::from_iter(drill.lacking_key_ids.iter().filter(is_new)) {
             self.lacking_keys.push(id.clone());

@@ -84,7 +84,7 @@ impl Examples {
 }
 
 /// The ids of these values, each once.
-pub fn ids_of<'a>(values: impl IntoIterator<Item = &'a Example>) -> Vec<String> {
+pub(crate) fn ids_of<'a>(values: impl IntoIterator<Item = &'a Example>) -> Vec<String> {
     Vec::from_iter(BTreeSet::from_iter(values.into_iter().filter_map(|it| it.id.clone())))
 }
 

@@ -35,7 +35,7 @@ pub trait Files {
 
     /// The same as text, in any encoding that people save it in.
     fn text(&self, path: &str) -> Option<Zeroizing<String>> {
-        Some(Zeroizing::new(read_text(&self.content(path)?).ok()?.into_owned()))
+        read_text(&self.content(path)?).ok()
     }
 
     /// Whether there is such a file, readable or not.
@@ -51,7 +51,7 @@ pub trait Files {
 }
 
 /// The kind of error for a folder, a socket or a device.
-pub const NOT_A_FILE: io::ErrorKind = io::ErrorKind::IsADirectory;
+pub(crate) const NOT_A_FILE: io::ErrorKind = io::ErrorKind::IsADirectory;
 
 /// Bytes that are wiped when their last copy is dropped.
 pub fn secret(bytes: impl Into<Vec<u8>>) -> Bytes {
@@ -135,7 +135,11 @@ impl Disk {
     ///
     /// # Errors
     /// One does not.
-    pub fn locate_through(&self, path: &str, may: impl Fn(&Path) -> bool) -> io::Result<PathBuf> {
+    pub(crate) fn locate_through(
+        &self,
+        path: &str,
+        may: impl Fn(&Path) -> bool,
+    ) -> io::Result<PathBuf> {
         let mut left: Vec<String> = path.rsplit('/').map(str::to_owned).collect();
         let (mut at, mut links) = (PathBuf::new(), 0);
         while let Some(part) = left.pop() {

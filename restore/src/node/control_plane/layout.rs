@@ -11,7 +11,7 @@ use super::unit::{self, Unit, is_enabled, is_packaged};
 use crate::node::Command;
 
 /// Where kubelet reads static pods.
-pub const MANIFESTS: &str = "/etc/kubernetes/manifests";
+pub(crate) const MANIFESTS: &str = "/etc/kubernetes/manifests";
 /// Where kubeadm keeps certificates, unless its configuration names another folder.
 pub const PKI: &str = "/etc/kubernetes/pki";
 /// The kubeconfig of the cluster's administrator.
@@ -28,13 +28,13 @@ pub const AUTHORITIES: [&str; 8] = [
     "etcd/ca.key",
 ];
 /// With which a node of k3s or rke2 proves its name.
-pub const NODE_PASSWORD: &str = "/etc/rancher/node/password";
+pub(crate) const NODE_PASSWORD: &str = "/etc/rancher/node/password";
 /// kubelet's configuration, as kubeadm writes it.
-pub const KUBELET_CONFIG: &str = "/var/lib/kubelet/config.yaml";
+pub(crate) const KUBELET_CONFIG: &str = "/var/lib/kubelet/config.yaml";
 /// Its flags.
-pub const KUBELET_FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
+pub(crate) const KUBELET_FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
 /// The other files with its settings.
-pub const KUBELET_FILES: [&str; 4] = [
+pub(crate) const KUBELET_FILES: [&str; 4] = [
     "/var/lib/kubelet/instance-config.yaml",
     "/etc/default/kubelet",
     "/etc/sysconfig/kubelet",
@@ -355,12 +355,12 @@ impl Layout {
 }
 
 /// The file with the server token of k3s or rke2, unless `data-dir` is set.
-pub fn server_token(distribution: &str) -> String {
+pub(crate) fn server_token(distribution: &str) -> String {
     format!("/var/lib/rancher/{distribution}/server/token")
 }
 
 /// The unit of a server of k3s or rke2.
-pub fn server_unit(distribution: &str) -> &'static str {
+pub(crate) fn server_unit(distribution: &str) -> &'static str {
     if distribution == "rke2" { "rke2-server" } else { "k3s" }
 }
 

@@ -436,9 +436,7 @@ impl<'a> Needs<'a> {
 
     /// Whether it is a text file, and neither the system's nor a log.
     fn is_configuration(&self, path: &str) -> bool {
-        let is_text = |content: bytes::Bytes| {
-            !content.contains(&0) || read_text(&content).is_ok_and(|text| !text.contains('\0'))
-        };
+        let is_text = |content: bytes::Bytes| !content.contains(&0) || read_text(&content).is_ok();
         let may_be_log = is_log(path) || names_log(path) && !path.starts_with("/etc/");
         !is_systems(path) && !may_be_log && self.files.content(path).is_some_and(is_text)
     }

@@ -15,9 +15,7 @@ const FIELDS: [&str; 4] = ["secret", "access_key", "private_key", "token"];
 pub(super) struct Secrets(Vec<Zeroizing<String>>);
 
 fn as_text(content: &[u8]) -> Zeroizing<String> {
-    Zeroizing::new(
-        read_text(content).unwrap_or_else(|_| String::from_utf8_lossy(content)).into_owned(),
-    )
+    read_text(content).unwrap_or_else(|_| String::from_utf8_lossy(content).into_owned().into())
 }
 
 impl Secrets {

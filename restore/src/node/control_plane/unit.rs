@@ -8,7 +8,7 @@ use super::files::{Files, is_below, matching};
 use crate::node::Command;
 
 /// Where the operator's units are.
-pub const OWN_UNITS: &str = "/etc/systemd/system";
+pub(crate) const OWN_UNITS: &str = "/etc/systemd/system";
 /// Where units are looked for; the first wins.
 const FOLDERS: [&str; 4] =
     [OWN_UNITS, "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"];

@@ -28,7 +28,7 @@ const PEER_SOCKET: &str = "peer.sock";
 
 /// The advertised URL of a server without TCP, since etcd accepts no socket there. Nothing can
 /// connect to port 0, and a single member never tries.
-pub const UNREACHABLE_URL: &str = "http://127.0.0.1:0";
+pub(crate) const UNREACHABLE_URL: &str = "http://127.0.0.1:0";
 
 /// Where a server listens.
 #[derive(Debug, Clone)]
@@ -74,7 +74,7 @@ impl Sockets {
     ///
     /// # Errors
     /// [`ServerError::File`], also if other users can enter the directory.
-    pub fn in_directory(directory: &Path) -> Result<Sockets, ServerError> {
+    pub(crate) fn in_directory(directory: &Path) -> Result<Sockets, ServerError> {
         let file = |source| ServerError::File { path: directory.to_owned(), source };
         let directory = std::path::absolute(directory).map_err(file)?;
         let open = File::open(&directory).map_err(file)?;

@@ -228,12 +228,12 @@ impl<'a> KeyHistory<'a> {
 
     /// Leaves out the parts of the vault that end before this time. An earlier time brings back
     /// those that were not passed yet.
-    pub fn skip_before(&mut self, time_ms: i64) {
+    pub(crate) fn skip_before(&mut self, time_ms: i64) {
         self.skipped_before_ms = time_ms;
     }
 
     /// Leaves out the parts of the vault that begin after this time.
-    pub fn skip_after(&mut self, time_ms: i64) {
+    pub(crate) fn skip_after(&mut self, time_ms: i64) {
         self.parts.retain(|part| match part {
             Part::Snapshot(_, after, _) => after.time_ms <= time_ms,
             Part::Log(span, ..) => span.base.moment_ms() <= time_ms,
@@ -250,7 +250,7 @@ impl<'a> KeyHistory<'a> {
     }
 
     /// Leaves out the other histories, and the parts of this one that end below a revision.
-    pub fn skip_below(&mut self, lineage: &[u8], revision: i64) {
+    pub(crate) fn skip_below(&mut self, lineage: &[u8], revision: i64) {
         self.parts.retain(|part| match part {
             Part::Snapshot(entry, ..) => entry.lineage_id == lineage && entry.revision >= revision,
             Part::Log(span, ..) => {
@@ -260,7 +260,7 @@ impl<'a> KeyHistory<'a> {
     }
 
     /// Leaves out the earlier histories, and the parts of this one that end by a revision.
-    pub fn skip_through(&mut self, lineage: &[u8], revision: i64) {
+    pub(crate) fn skip_through(&mut self, lineage: &[u8], revision: i64) {
         let end = |part: &Part<'_>| match part {
             Part::Snapshot(entry, ..) => (entry.lineage_id == lineage).then_some(entry.revision),
             Part::Log(span, through, _) => {

@@ -26,7 +26,6 @@ const RECORD_BYTES: usize = 48;
 
 /// The figures of a resource, a prefix or a key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Row {
     /// In printable characters.
     pub name: String,

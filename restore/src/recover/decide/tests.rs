@@ -94,7 +94,7 @@ fn members_that_lack_writes_which_a_store_knows_of_are_no_success() {
             stores: vec![at(Holder::Vault, VAULT), at(holder, served)],
             ..Details::default()
         };
-        let decision = decide_with(Origin::Vault, (&situation(words), &details), &[]).unwrap();
+        let decision = super::decide(Origin::Vault, (&situation(words), &details), &[]).unwrap();
         (decision.reason.contains("nothing is lost"), decision.caveats.iter().any(Caveat::stops))
     };
     for holder in [Holder::Replica, Holder::Spool, Holder::Witness] {
@@ -128,7 +128,7 @@ fn a_database_without_its_log_can_be_continued_but_not_started() {
 fn a_damaged_member_can_be_continued_but_not_started() {
     let details = Details { is_damaged: true, ..Details::default() };
     let way = |words: &[&str], lost: &[String]| {
-        decide_with(Origin::Vault, (&situation(words), &details), lost).unwrap().way
+        super::decide(Origin::Vault, (&situation(words), &details), lost).unwrap().way
     };
     assert_eq!(way(&["110", "100", "-"], &["cp3".into()]), Way::Survivor);
     assert_eq!(way(&["110", "q", "q"], &[]), Way::Join);
@@ -144,7 +144,7 @@ fn a_survivor_that_has_missed_a_change_of_users_gives_way_to_the_vault() {
             (Some(at(Holder::Member, THIS_NODE, index)), vec![at(Holder::Vault, "", 70)]);
         let details = Details { own, stores, ..Details::default() };
         let seen = (&situation(&["100", "-", "-"]), &details);
-        let decision = decide_with(Origin::Vault, seen, &["cp2".into(), "cp3".into()]);
+        let decision = super::decide(Origin::Vault, seen, &["cp2".into(), "cp3".into()]);
         assert_eq!(decision.unwrap().way, expected);
     }
 }
@@ -172,7 +172,7 @@ fn two_equal_survivors_of_five_do_not_send_the_operator_to_each_other() {
     let members = (1..=5).map(member).collect();
     let local = Seen::Holding(Data { members, ..data(1, 100, History::Same) });
     let situation = Situation { local, ..situation(&["-", "100", "-"]) };
-    let decision = decide_with(Origin::Vault, (&situation, &details), &["cp3".into()]);
+    let decision = super::decide(Origin::Vault, (&situation, &details), &["cp3".into()]);
     assert_eq!(decision.unwrap().way, Way::Survivor);
 }
 
@@ -307,4 +307,8 @@ proptest! {
         let all = situation.others.iter().map(|it| &it.seen).chain([&situation.local]);
         prop_assert!(goes_back || all.filter_map(Seen::related).all(|it| it.revision <= best));
     }
+}
+
+fn decide(situation: &Situation, lost: &[String]) -> Result<Decision, Refusal> {
+    super::decide(Origin::Vault, (situation, &Details::default()), lost)
 }

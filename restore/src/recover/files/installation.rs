@@ -71,7 +71,6 @@ fn hidden_package(node: &Prepared) -> Option<String> {
 
 /// Plans the agent's file of variables, with a copy beside it of each named file that its unit
 /// would not find. `text` is from [`Environment::as_file`]. Returns warnings.
-#[doc(hidden)]
 pub fn plan_credentials(files: &mut Planned, path: &str, text: &str) -> Vec<String> {
     let (mut planned, mut warnings) = (Zeroizing::new(text.to_owned()), Vec::new());
     for (name, value) in read_variables(text) {

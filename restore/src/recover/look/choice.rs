@@ -13,7 +13,6 @@ use crate::recover::machine::probe::{Prober, raft_position};
 
 impl Survey {
     /// Adds what other stores hold beyond the vault.
-    #[doc(hidden)]
     pub fn consider(&mut self, others: impl IntoIterator<Item = Candidate>) {
         self.details.stores.extend(others);
     }
@@ -22,9 +21,8 @@ impl Survey {
     ///
     /// # Errors
     /// See [`Refusal`].
-    #[doc(hidden)]
     pub fn decide(&self, lost: &[String]) -> Result<Decision, Refusal> {
-        decide::decide_with(self.node.prepared.origin, (&self.situation, &self.details), lost)
+        decide::decide(self.node.prepared.origin, (&self.situation, &self.details), lost)
     }
 
     /// Members that have told nothing may have had old disks. That shows once there is a quorum.

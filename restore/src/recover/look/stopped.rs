@@ -15,7 +15,6 @@ use holdfast_policies::choice::{Candidate, Holder, Position, Quality};
 
 use super::local;
 pub use super::local::make_room;
-#[doc(hidden)]
 pub use super::root_user::enable_authentication;
 use super::survivor;
 use crate::database::rebuild::{Rebuild, RebuildSpec};
@@ -87,7 +86,7 @@ impl StoppedMember {
         else {
             return Ok(alone);
         };
-        let alone = Some(alone).filter(|_| is_sound);
+        let alone = is_sound.then_some(alone);
         let backup = salvage::backup_of(state, folder).await.map_err(failed)?;
         let filled = StoppedMember::salvage(&files, Some(backup), reference).await?;
         Ok(alone.filter(|_| filled.report().damage.is_empty()).unwrap_or(filled))
@@ -143,19 +142,16 @@ impl StoppedMember {
     }
 
     /// The revision up to which it has compacted its history.
-    #[doc(hidden)]
     pub fn compact_revision(&self) -> i64 {
         CompactionMarks::read(&self.confirmed.small).map_or(0, |marks| marks.effective())
     }
 
     /// Its buckets other than the keys: without its unconfirmed entries, and with them.
-    #[doc(hidden)]
     pub fn small_buckets(&self) -> [&SmallBuckets; 2] {
         [&self.confirmed.small, &self.whole.small]
     }
 
     /// What it offers to the choice of a state.
-    #[doc(hidden)]
     pub fn candidate(&self, name: &str) -> Candidate {
         let position = |state: &Salvaged| {
             let index = Meta::read(&state.small).map_or(0, |meta| meta.consistent_index);
@@ -176,7 +172,6 @@ impl StoppedMember {
     }
 
     /// In how many records it differs from `state`, which must be the one that it was read with.
-    #[doc(hidden)]
     pub async fn differences(&self, state: &StateReader) -> Result<usize, RecoverError> {
         match self.differences {
             Some(count) => Ok(count),
@@ -185,18 +180,9 @@ impl StoppedMember {
     }
 
     /// The same member, whose state has the unconfirmed entries too.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_unconfirmed(self) -> StoppedMember {
         StoppedMember { confirmed: self.whole.clone(), differences: None, ..self }
-    }
-
-    /// Whether it has the records of the vault's state, as far as both go.
-    ///
-    /// # Errors
-    /// One of the two cannot be read.
-    pub async fn agrees_with(&self, state: &StateReader) -> Result<bool, RecoverError> {
-        Ok(survivor::differences(&self.confirmed, state).await? == 0)
     }
 
     /// Builds the member of a new cluster from it, in an empty directory.

@@ -81,7 +81,7 @@ pub struct Request {
 
 impl Request {
     /// Whether the vault only stands for a snapshot file.
-    pub fn is_of_file(&self) -> bool {
+    pub(crate) fn is_of_file(&self) -> bool {
         self.supply.is_none()
     }
 
@@ -202,7 +202,6 @@ impl Node {
     }
 
     /// Gives it the user of a configuration that is not among its files.
-    #[doc(hidden)]
     pub fn offer_login(&mut self, credentials: Option<Credentials>) {
         self.credentials = credentials;
     }

@@ -1,8 +1,7 @@
 //! The age of the data that a drill has restored. A drill of overdue data passes its checks, but
 //! does not show that the cluster could have been restored as it was on that day.
 //!
-//! A stored report has the age and its limit as two entries of `steps`, because the message is a
-//! released Rust type that takes no further field.
+//! A stored report has the age and its limit as two entries of `steps`.
 
 use std::fmt;
 
@@ -24,7 +23,6 @@ const SHORTEST_LIMIT_MS: i64 = 600_000;
 const CLOCK_TOLERANCE_MS: i64 = 600_000;
 
 /// How old the restored data was when a drill began.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DataAge {
     pub(super) ms: i64,

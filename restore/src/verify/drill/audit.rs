@@ -1,13 +1,12 @@
 //! Says whether restores were tested in a period: its drills, and a result for each day.
 //!
-//! [`DrillLog::read`] reads the vault, and [`DrillLog::aged_audit`] is pure. A day has passed only
+//! [`DrillLog::read`] reads the vault, and [`DrillLog::audit`] is pure. A day has passed only
 //! if the vault can show all of its drills, and none of them has restored overdue data.
 //!
 //! Drills with `--no-record`, manual drills of a replica and manual drills that cannot start leave
 //! no trace. A scheduled drill that cannot run shows only as each machine's last finding between
 //! two reports.
 
-mod aged;
 mod day;
 mod past_drill;
 mod period;
@@ -25,7 +24,6 @@ use holdfast_vault::reports::{FEWEST, KEPT_DAYS, MOST};
 use jiff::civil::Date;
 use serde::Serialize;
 
-pub use aged::AgedAudit;
 pub use day::{Day, DayResult, Stretch};
 pub use past_drill::{DrillResult, PastDrill};
 pub use period::{Period, PeriodError, utc_date};
@@ -106,18 +104,11 @@ impl DrillLog {
         utc_date(self.created_ms)
     }
 
-    /// The drills of `period`, and the result of each of its days.
-    pub fn audit(&self, period: Period) -> Audit {
-        self.aged_audit(period, None).audit
-    }
-
     /// The drills of `period` with the ages of their data, and the result of each day. `max_age`
     /// replaces the limit that each drill took from the agent's schedule.
-    #[doc(hidden)]
-    pub fn aged_audit(&self, period: Period, max_age: Option<Duration>) -> AgedAudit {
-        let all = self.drills(max_age).into_iter();
-        let (drills, ages): (Vec<_>, Vec<_>) =
-            all.filter(|(drill, _)| period.dates().contains(&drill.date())).unzip();
+    pub fn audit(&self, period: Period, max_age: Option<Duration>) -> Audit {
+        let mut drills = self.drills(max_age);
+        drills.retain(|drill| period.dates().contains(&drill.date()));
         let (doubts, mut notes, mut days) = (self.doubts(), Vec::new(), Vec::new());
         for date in period.days() {
             let rest = &drills[drills.partition_point(|drill| drill.date() < date)..];
@@ -135,7 +126,7 @@ impl DrillLog {
             notes.extend(doubt.map(|(_, why)| why).filter(is_new).cloned());
             days.push(Day { date, result, drills: own.len() });
         }
-        let audit = Audit {
+        Audit {
             source: self.source.clone(),
             cluster: self.cluster.clone(),
             cluster_name: self.cluster_name.clone(),
@@ -144,8 +135,7 @@ impl DrillLog {
             drills,
             days,
             notes,
-        };
-        AgedAudit { audit, ages }
+        }
     }
 
     /// The age of a report's data: as it is recorded, or else as far as it can be inferred.
@@ -162,18 +152,16 @@ impl DrillLog {
         DataAge::estimated(report, self.snapshots.get(&report.snapshot), times.min()?, limit_ms)
     }
 
-    fn drills(&self, max_age: Option<Duration>) -> Vec<(PastDrill, Option<DataAge>)> {
+    fn drills(&self, max_age: Option<Duration>) -> Vec<PastDrill> {
         let mut failed = unrecorded(&self.records, &self.reports);
         failed.extend(self.reports.iter().flat_map(|report| report.unrecorded.clone()));
         // Drills that ran at the same time have taken over the same ones.
         failed.sort_by_key(|drill| drill.finished_ms);
         failed.dedup();
-        let mut all = Vec::from_iter(self.reports.iter().map(|report| {
-            let age = self.age(report, max_age);
-            (PastDrill::judged(report, age), age)
-        }));
-        all.extend(failed.into_iter().map(|drill| (drill.into(), None)));
-        all.sort_by_key(|(drill, _)| drill.finished_ms);
+        let judged = |report| PastDrill::judged(report, self.age(report, max_age));
+        let mut all = Vec::from_iter(self.reports.iter().map(judged));
+        all.extend(failed.into_iter().map(PastDrill::from));
+        all.sort_by_key(|drill| drill.finished_ms);
         all
     }
 
@@ -251,6 +239,21 @@ impl Audit {
         let (longest, count) = (text::seconds(*times.last()?), times.len());
         let median = text::seconds(times[(count - 1) / 2].midpoint(times[count / 2]));
         Some(format!("median {median}, longest {longest}"))
+    }
+
+    /// The oldest data that a drill of the newest state has restored, and how many drills restored
+    /// overdue data or data of an unknown age. Failed drills do not count.
+    pub fn age_summary(&self) -> Option<String> {
+        let passed = self.drills.iter().filter(|drill| drill.result != DrillResult::Failed);
+        let overdue = passed.clone().filter(|drill| drill.is_overdue()).count();
+        let ages = passed.filter(|drill| !drill.is_of_older_state).map(|drill| drill.age);
+        let unknown = ages.clone().filter(Option::is_none).count();
+        let oldest = ages.flatten().max_by_key(|age| age.ms);
+        let mut parts = Vec::from_iter(oldest.map(|age| format!("oldest {age}")));
+        for (count, words) in [(overdue, "overdue in"), (unknown, "not known for")] {
+            parts.extend((count > 0).then(|| format!("{words} {}", text::count(count, "drill"))));
+        }
+        (!parts.is_empty()).then(|| parts.join(", "))
     }
 
     /// The runs of days that have no drill or are unknown, oldest first.

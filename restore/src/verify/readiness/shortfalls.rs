@@ -58,9 +58,8 @@ impl Findings {
 
         let mut promise = of_policy(chain, policy, None);
         promise.log_age_ms = None;
-        let mut found = Found::default();
-        found.holes = holes(chain, restorable);
-        found.newest_ms = restorable.recovery_point().map(|point| point.time_ms);
+        let newest_ms = restorable.recovery_point().map(|point| point.time_ms);
+        let found = Found { holes: holes(chain, restorable), newest_ms, ..Found::default() };
         let mut open = Vec::new();
         for shortfall in shortfalls(&promise, &found, now_ms) {
             let Shortfall::Window(hole) = &shortfall else { continue };
@@ -80,7 +79,6 @@ impl Findings {
     }
 
     /// The kind and the message of each shortfall.
-    #[doc(hidden)]
     pub fn shortfalls(
         &self,
         now_ms: i64,

@@ -32,11 +32,8 @@ use tonic::{Code, Status};
 use tower::Service;
 
 /// Bidirectional streams: they have no deadline and cannot be sent twice.
-const BIDIRECTIONAL: [&str; 3] = [
-    "/etcdserverpb.Watch/Watch",
-    "/etcdserverpb.Lease/LeaseKeepAlive",
-    "/holdfast.v1.Records/Changes",
-];
+const BIDIRECTIONAL: [&str; 2] =
+    ["/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/LeaseKeepAlive"];
 
 /// Calls that read a whole database.
 const WALKS: [&str; 3] = [

@@ -5,7 +5,6 @@ use crate::entry::EntryError;
 
 /// Why a file cannot be built, or an entry is refused.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum BuildError {
     /// An option has a wrong value.
     #[error("cannot build with {0}")]

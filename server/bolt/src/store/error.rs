@@ -7,7 +7,6 @@ use crate::key_text::key_text;
 
 /// Why a store cannot be opened, or a write transaction fails.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum StoreError {
     /// An option has a wrong value.
     #[error("cannot open a store with {0}")]

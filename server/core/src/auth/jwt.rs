@@ -113,7 +113,7 @@ impl Jwt {
     }
 
     /// Whether only a public key is configured: tokens are issued elsewhere, and logins fail.
-    pub fn is_verify_only(&self) -> bool {
+    pub(crate) fn is_verify_only(&self) -> bool {
         self.signer.is_none()
     }
 

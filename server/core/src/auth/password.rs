@@ -15,7 +15,7 @@ use zeroize::{Zeroize, Zeroizing};
 use super::{Auth, AuthError};
 
 /// The cost if `--bcrypt-cost` is not given: 2^10 rounds.
-pub const DEFAULT_COST: u32 = 10;
+pub(crate) const DEFAULT_COST: u32 = 10;
 /// The costs that bcrypt accepts.
 const COSTS: std::ops::RangeInclusive<u32> = 4..=31;
 /// Longest password in bytes: bcrypt ignores what follows.
@@ -24,7 +24,7 @@ const MAX_LEN: usize = 72;
 pub const SALT_LEN: usize = 16;
 
 /// The cost to use: the given one, or the default if that is out of range.
-pub fn effective_cost(given: u32) -> u32 {
+pub(crate) fn effective_cost(given: u32) -> u32 {
     if COSTS.contains(&given) { given } else { DEFAULT_COST }
 }
 

@@ -1,8 +1,7 @@
 //! Simple tokens: `<16 letters>.<index of the entry before the login>`.
 //!
 //! Each member makes the token itself when it applies the login, and keeps it in memory only. It
-//! expires five minutes after its last use. Members of the first releases of Holdfast write the
-//! login's own index; that form is accepted as well.
+//! expires five minutes after its last use.
 //!
 //! Only digests of the tokens are kept. A token ends when it expires, when its user is deleted or
 //! gets another password, and when authentication is turned off.
@@ -16,7 +15,7 @@ use zeroize::Zeroizing;
 use super::{AuthError, LoggedOut, Name};
 
 /// How long an unused token is valid without `--auth-token-ttl`.
-pub const DEFAULT_TTL: Duration = Duration::from_secs(300);
+pub(crate) const DEFAULT_TTL: Duration = Duration::from_secs(300);
 /// The metadata keys for a token. The second is used if the first is missing.
 pub const METADATA: [&str; 2] = ["token", "authorization"];
 /// Letters before the point (auth/simple_token.go).
@@ -102,7 +101,7 @@ impl SimpleTokens {
         let known = self.tokens.get_mut(&fingerprint(prefix.as_bytes()));
         let known = known.ok_or(AuthError::InvalidToken)?;
         let behind = index_of(token).and_then(|index| known.index.checked_sub(index));
-        if known.until < now || !matches!(behind, Some(0 | 1)) {
+        if known.until < now || behind != Some(1) {
             return Err(AuthError::InvalidToken);
         }
         known.until = now.saturating_add(self.ttl);
@@ -162,7 +161,7 @@ mod tests {
         let mut tokens = SimpleTokens::new(Duration::ZERO);
         let token = tokens.assign(prefix(7).as_bytes(), 42, b"alice", at(0));
         assert_eq!(index_of(&token), Some(41));
-        for (index, is_valid) in [("40", false), ("42", true), ("43", false)] {
+        for (index, is_valid) in [("40", false), ("41", true), ("42", false), ("43", false)] {
             assert_eq!(tokens.user_of(&token.replace("41", index), at(0)).is_ok(), is_valid);
         }
         assert_eq!(tokens.user_of(&token, at(300)), Ok(&b"alice"[..]));

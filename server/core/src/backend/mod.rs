@@ -216,7 +216,7 @@ impl Backend {
     ///
     /// # Errors
     /// [`BackendError::Busy`] while a commit runs, or the new storage cannot be read.
-    pub fn replace_base(&self, base: Box<dyn Base>) -> Result<(), BackendError> {
+    pub(crate) fn replace_base(&self, base: Box<dyn Base>) -> Result<(), BackendError> {
         let base: Arc<dyn Base> = Arc::from(base);
         let read = base.read()?;
         let mut state = exclusive(&self.inner.state);

@@ -98,7 +98,7 @@ impl View {
     ///
     /// # Errors
     /// The storage cannot be read, or the visitor failed.
-    pub fn try_scan<E: From<BackendError>>(
+    pub(crate) fn try_scan<E: From<BackendError>>(
         &self,
         bucket: &[u8],
         (from, to): (&[u8], Option<&[u8]>),

@@ -13,7 +13,7 @@ use super::{Leases, SECOND, nanos};
 use crate::change::BucketChange;
 
 /// The most checkpoints in one proposal (lease/lessor.go).
-pub const MAX_BATCH: usize = 1000;
+pub(crate) const MAX_BATCH: usize = 1000;
 
 impl Leases {
     /// Returns the checkpoints that are due, at most [`MAX_BATCH`], to be proposed in one request.

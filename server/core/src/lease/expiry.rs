@@ -40,6 +40,7 @@ impl Deadlines {
         }
     }
 
+    #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.heap.len()
     }
@@ -96,7 +97,8 @@ impl Leases {
     }
 
     /// The number of entries in the expiry queue, including stale ones.
-    pub fn queue_len(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn queue_len(&self) -> usize {
         self.leading.as_ref().map_or(0, |leading| leading.expiry.len())
     }
 }

@@ -85,7 +85,8 @@ impl Leases {
 
     /// When a lease expires, as time since the member's start; `None` unless this member is the
     /// leader.
-    pub fn expires_at(&self, id: i64) -> Option<Duration> {
+    #[cfg(test)]
+    pub(crate) fn expires_at(&self, id: i64) -> Option<Duration> {
         let lease = self.leases.get(&id).filter(|_| self.is_leading())?;
         Some(Duration::from_nanos(lease.expires))
     }

@@ -125,7 +125,8 @@ impl Store {
     }
 
     /// The number of unfinished compactions.
-    pub fn compactions_running(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn compactions_running(&self) -> usize {
         self.jobs.len()
     }
 

@@ -85,7 +85,7 @@ impl Reader {
 
     /// Whether a later compaction covers the reader's revision. Then reads at that revision fail
     /// with [`MvccError::Compacted`], and a new reader is needed.
-    pub fn is_compacted_away(&self) -> bool {
+    pub(crate) fn is_compacted_away(&self) -> bool {
         shared(&self.shared.state).compacted > self.revision
     }
 
@@ -109,28 +109,6 @@ impl Reader {
             ControlFlow::Continue(())
         })?;
         Ok(total)
-    }
-
-    /// Whether a record, possibly a tombstone, is the newest one of its key at main revision `at`.
-    /// The result is valid only if no compaction beyond `at` was accepted: see
-    /// [`Reader::is_compacted_beyond`].
-    pub fn is_newest(&self, key: &[u8], record: Revision, at: i64) -> bool {
-        let state = shared(&self.shared.state);
-        let newest = state.index.get(key).and_then(|history| history.at(at));
-        newest.is_some_and(|newest| newest.revision() == record)
-    }
-
-    /// Whether the current compaction revision is greater than `at`.
-    pub fn is_compacted_beyond(&self, at: i64) -> bool {
-        shared(&self.shared.state).compacted > at
-    }
-
-    /// Whether any key exists at a revision (0: the reader's own).
-    ///
-    /// # Errors
-    /// As [`Reader::get`].
-    pub fn has_any_key(&self, at: i64) -> Result<bool, MvccError> {
-        Ok(self.find(KeyRange::From(&[]), at, 1, false)?.total > 0)
     }
 
     /// Finds the keys of a range and the revisions of their values, up to `limit` (0: all). With

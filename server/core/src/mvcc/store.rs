@@ -122,7 +122,7 @@ impl Store {
     ///
     /// # Errors
     /// A fatal error.
-    pub fn delete_keys<K: AsRef<[u8]> + Ord>(
+    pub(crate) fn delete_keys<K: AsRef<[u8]> + Ord>(
         &mut self,
         mut keys: Vec<K>,
     ) -> Result<Applied<i64>, MvccError> {

@@ -202,7 +202,7 @@ impl Members {
     }
 
     /// Whether there is only one voter.
-    pub fn is_singleton(&self) -> bool {
+    pub(crate) fn is_singleton(&self) -> bool {
         let voters = &self.configuration.voters;
         voters.incoming.0.len() == 1 && !voters.is_joint()
     }
@@ -214,7 +214,7 @@ impl Members {
     }
 
     /// Whether a quorum has been active since the last check.
-    pub fn quorum_is_active(&self) -> bool {
+    pub(crate) fn quorum_is_active(&self) -> bool {
         let voter = |id| self.progress.get(&id).filter(|progress| !progress.is_learner);
         let active = |id| voter(id).map(|progress| progress.recent_active);
         self.configuration.voters.tally(active) == Tally::Won

@@ -204,7 +204,7 @@ impl MessageKind {
     }
 
     /// Whether it answers a request, so that only members may send it.
-    pub fn is_answer(self) -> bool {
+    pub(crate) fn is_answer(self) -> bool {
         use MessageKind as K;
         matches!(
             self,

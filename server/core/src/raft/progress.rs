@@ -163,7 +163,7 @@ impl Progress {
     }
 
     /// Whether an append can contain entries. Otherwise it contains only the commit index.
-    pub fn takes_entries(&self) -> bool {
+    pub(crate) fn takes_entries(&self) -> bool {
         self.mode != Mode::Replicate || !self.inflights.is_full()
     }
 
@@ -221,12 +221,12 @@ impl Progress {
     }
 
     /// Records that a heartbeat with this commit index was sent.
-    pub fn sent_commit(&mut self, commit: u64) {
+    pub(crate) fn sent_commit(&mut self, commit: u64) {
         self.sent_commit = commit;
     }
 
     /// Whether the member may not know this commit index yet.
-    pub fn commit_is_new(&self, commit: u64) -> bool {
+    pub(crate) fn commit_is_new(&self, commit: u64) -> bool {
         commit > self.sent_commit && self.sent_commit < self.next - 1
     }
 

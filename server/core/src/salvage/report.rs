@@ -74,7 +74,6 @@ impl fmt::Display for Doubt {
 
 /// The entries after the last recorded commit that a result contains. The last acknowledged write
 /// is usually among them.
-#[non_exhaustive]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unconfirmed {
     /// The revision before them.
@@ -128,16 +127,12 @@ pub struct Report {
     /// By how much the first unknown revision in a request is above the one that the replay gave.
     pub(super) revision_offset: i64,
     /// The entries in the result that only other members could confirm.
-    #[doc(hidden)]
     pub unconfirmed: Option<Unconfirmed>,
     /// The highest revision that the member may hold; `i64::MAX` if nothing limits it.
-    #[doc(hidden)]
     pub highest_revision: i64,
     /// The term and the index of the WAL's last entry.
-    #[doc(hidden)]
     pub last_entry: (u64, u64),
     /// The index of the WAL's last request for users or roles; 0: there is none.
-    #[doc(hidden)]
     pub last_user_change: u64,
     /// Whether the WAL or the revisions show that the database's tree is wrong.
     pub contradicts_tree: bool,

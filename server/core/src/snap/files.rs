@@ -109,7 +109,7 @@ impl<D: LogDisk> SnapFiles<D> {
     ///
     /// # Errors
     /// I/O.
-    pub fn received_db(&self, index: u64) -> io::Result<Option<PathBuf>> {
+    pub(crate) fn received_db(&self, index: u64) -> io::Result<Option<PathBuf>> {
         let name = db_name(index);
         let exists = self.disk.names(&self.dir)?.contains(&name);
         Ok(exists.then(|| self.dir.join(name)))

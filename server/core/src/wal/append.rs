@@ -26,7 +26,7 @@ use crate::raftpb::{Entry, HardState};
 pub use create::exists;
 pub use error::WalWriteError;
 use error::poison;
-pub use purge::{KEEP_FILES, PurgeTask};
+pub use purge::PurgeTask;
 use spare::Spares;
 pub use spare::{Spare, SpareTask};
 

@@ -143,7 +143,7 @@ impl<'a> SegmentReader<'a> {
 
     /// Goes on after an error or after zeros: behind the next well-formed frame, whose stored
     /// checksum then starts the chain. Returns whether there is one.
-    pub fn skip_damage(&mut self) -> bool {
+    pub(crate) fn skip_damage(&mut self) -> bool {
         while self.at < self.bytes.len() {
             if let Some((record, next)) = super::tail::frame(self.bytes, self.at) {
                 (self.at, self.crc, self.started) = (next, record.crc, true);

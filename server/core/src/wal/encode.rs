@@ -29,7 +29,7 @@ impl WalEncoder {
     }
 
     /// Appends the first records of a segment: the checksum so far and the metadata.
-    pub fn start_segment(&mut self, metadata: WalMetadata) {
+    pub(crate) fn start_segment(&mut self, metadata: WalMetadata) {
         self.record(TYPE_CRC, false);
         self.message.clear();
         wire::put_u64(&mut self.message, 1, metadata.node_id);

@@ -45,7 +45,7 @@ mod tail;
 #[cfg(test)]
 mod test_history;
 
-pub use append::{KEEP_FILES, PurgeTask, Spare, SpareTask, SyncObserver};
+pub use append::{PurgeTask, Spare, SpareTask, SyncObserver};
 pub use append::{Wal, WalOptions, WalWriteError, exists};
 pub use decode::{Record, SegmentReader, SnapshotRecord, WalDamage, WalFault};
 pub use disk::{LogDisk, LogFile, is_locked};

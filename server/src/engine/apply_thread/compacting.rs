@@ -115,7 +115,9 @@ impl ApplyThread {
         else {
             return;
         };
-        self.metrics.counter("etcd_debugging_mvcc_db_compaction_keys_total").add(*deleted as u64);
+        self.metrics
+            .counter("etcd_debugging_mvcc_db_compaction_keys_total")
+            .inc_by(*deleted as u64);
         self.metrics.histogram(PAUSE_MILLISECONDS).observe(milliseconds(began));
         if matches!(progress, CompactionProgress::Finished { .. }) {
             let since = state.compacting_since.take().unwrap_or(began);

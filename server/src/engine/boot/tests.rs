@@ -109,7 +109,7 @@ async fn health_reports_a_running_defragmentation() {
     for (gate, meanwhile) in [("true", NotServing), ("false", Serving)] {
         let parts = parts(&[&format!("--feature-gates=StopGRPCServiceOnDefrag={gate}")]);
         let handle = parts.handle();
-        let services = services(&handle, &logger(), 1 << 20);
+        let services = services(&handle, 1 << 20);
         assert_eq!(health(&services).await, Serving);
         for outcome in [Ok(()), Err("no room".to_owned())] {
             let of = |handle: Handle| async move { handle.defragment().await };

@@ -42,7 +42,7 @@ impl Handle {
     }
 
     fn took(&self, histogram: &str, began: Instant) {
-        self.inner.metrics.histogram(histogram).observe_since(began);
+        self.inner.metrics.histogram(histogram).observe(began.elapsed().as_secs_f64());
     }
 
     /// HashKV at a revision, for a client or a peer.

@@ -313,7 +313,7 @@ impl Stream {
             options.had_events = true;
             *options
         };
-        self.handle.inner.request_metrics.events_sent.add(events.events().len() as u64);
+        self.handle.inner.request_metrics.events_sent.inc_by(events.events().len() as u64);
         let events = if options.prev_kv {
             events.with_previous(|events| {
                 // Previous values that have been compacted are left out, as in upstream.

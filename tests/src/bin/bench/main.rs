@@ -3,7 +3,7 @@
 //! All parts use the same store, which is generated once and cached. They measure the first backup,
 //! restores (compared with etcdutl), the growth of the vault (compared with the new records alone
 //! and with restic), a day of hourly backups, the bundled server under load (compared with etcd
-//! 3.6), incremental backups (compared with whole streams), restores with a long revision log, and
+//! 3.6), restores with a long revision log, and
 //! the cost of an hour of protection. The parts `far`, `fleet`, `kubernetes`, `objects` and `year`
 //! have data of their own.
 //!
@@ -13,10 +13,7 @@
 //!
 //! `bench --holdfast PATH --only PART` repeats one part, and `--huge` adds the backups of 8 GB.
 
-#![expect(clippy::disallowed_types, reason = "it is a program of its own")]
-
 mod backup;
-mod changes;
 mod cluster;
 mod day;
 mod far;
@@ -128,8 +125,6 @@ enum Part {
     Cluster,
     /// The requests of Kubernetes on one member and on three, against etcd 3.6.
     Kubernetes,
-    /// Incremental backups of the bundled server, compared with whole streams.
-    Changes,
     /// The revision log: snapshots from it, and what it costs etcd
     Log,
     /// Commands on a store that is far away, with an hour of log and with --hours of it.
@@ -268,10 +263,6 @@ async fn compare_apart(
     }
     if !arguments.huge && wanted(Part::Cluster) {
         replication::compare(setup, plain, scale).await?;
-    }
-    if !arguments.huge && wanted(Part::Changes) {
-        let updates = updates(arguments).into_iter().max().unwrap_or(0);
-        changes::compare(setup, plain, spec, (updates, arguments.runs)).await?;
     }
     if wanted(Part::Log) {
         let baseline = arguments.baseline.as_ref().unwrap_or(&arguments.holdfast).canonicalize()?;

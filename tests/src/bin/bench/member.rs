@@ -110,11 +110,6 @@ impl Member {
         Ok(Client::lazy(self.client_config())?)
     }
 
-    /// Its process id.
-    pub(crate) fn process(&self) -> u32 {
-        self.server.id()
-    }
-
     /// Its processor time since the start.
     pub(crate) fn processor(&self) -> Result<Duration> {
         processor_time_of(self.server.id())

@@ -6,8 +6,6 @@
 //! of `holdfast run`, which return by themselves. Each row of the final table is measured or
 //! compared. Any difference ends the demo with exit code 1. All processes end before it exits.
 
-#![expect(clippy::disallowed_types, reason = "it is a program of its own")]
-
 mod appliance;
 mod objects;
 mod stage;

@@ -5,8 +5,6 @@
 //! root and what `make packages` installs; where the system refuses something, it says so and
 //! exits with 77.
 
-#![expect(clippy::disallowed_types, reason = "it is a program of its own")]
-
 mod fault;
 mod machines;
 

@@ -12,8 +12,6 @@
 //!
 //! Without libfaketime it leaves out the steps of the clock, says so and exits with 77.
 
-#![expect(clippy::disallowed_types, reason = "it is a program of its own")]
-
 mod agent;
 mod backups;
 mod bucket;

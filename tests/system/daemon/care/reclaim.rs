@@ -162,7 +162,7 @@ async fn full_twins() -> (Rig, Site, Etcd) {
     rig.overfill(9).await;
     let (site, member) = (rig.site.neighbour(), &mut rig.cluster.members[0]);
     member.stop().await;
-    crate::changes::copy_folder(member.data_dir(), &site.path("copy"));
+    crate::backups::copy_folder(member.data_dir(), &site.path("copy"));
     member.boot().await;
     let options = Options { extra: member.flags().clone(), ..Options::new(member.version()) };
     let copy = Etcd::start_with(options.with_data_dir(&site.path("copy"))).await;

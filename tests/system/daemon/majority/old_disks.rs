@@ -4,7 +4,7 @@
 use super::super::logged::{StoreClock, active, delete, put, shift_clock, write};
 use super::super::recorded::configured;
 use super::{Rig, seeds};
-use crate::changes::copy_folder;
+use crate::backups::copy_folder;
 use holdfast_peers::each_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{Etcd, free_ports};

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use prost::Message;
 
 /// Longest message object that is read whole: pages, ledgers, bodies' index sections.
-pub const MESSAGE_LIMIT: u64 = 1 << 30;
+pub(crate) const MESSAGE_LIMIT: u64 = 1 << 30;
 
 /// How many times the length of its ledger a look at a vault takes in memory, at its peak.
 const LEDGER_GROWTH: u64 = 12;
@@ -71,7 +71,7 @@ impl Access {
     }
 
     /// Seals a message as an object of its own and stores it.
-    pub async fn put_message<M: Message>(
+    pub(crate) async fn put_message<M: Message>(
         &self,
         kind: ObjectKind,
         message: &M,

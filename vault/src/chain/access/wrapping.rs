@@ -11,7 +11,7 @@ use crate::proto::WrapRef;
 impl Access {
     /// Wraps a seed under the first provider, stores the wrap, reads it back and opens it.
     #[crate::boxed]
-    pub async fn store_wrap(&self, seed: &Seed) -> Result<WrapRef, AccessError> {
+    pub(crate) async fn store_wrap(&self, seed: &Seed) -> Result<WrapRef, AccessError> {
         self.store_wrap_with(&self.providers, seed).await
     }
 
@@ -64,7 +64,7 @@ impl Access {
     /// Wraps and stores a new seed, under the first provider and for the recovery key if there is
     /// one, and returns the seed's entry for a commit. If the key service is unreachable, the seed
     /// is wrapped for the recovery key only; a rewrap adds the other wrap.
-    pub async fn store_seed(&self, seed: &Seed) -> Result<crate::proto::Seed, AccessError> {
+    pub(crate) async fn store_seed(&self, seed: &Seed) -> Result<crate::proto::Seed, AccessError> {
         let mut wraps = Vec::new();
         let recipient = self.recipient();
         match (self.store_wrap(seed).await, recipient) {

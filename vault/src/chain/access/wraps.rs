@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::sync::PoisonError;
 
 /// Longest wrap that is read.
-pub const WRAP_LIMIT: u64 = 1 << 20;
+pub(crate) const WRAP_LIMIT: u64 = 1 << 20;
 /// Copies of each wrap.
 pub(super) const COPIES: u32 = 2;
 /// Maximum number of wraps of one seed in a listing.

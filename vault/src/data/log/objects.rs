@@ -464,7 +464,6 @@ impl Access {
     }
 
     /// Opens the bytes of a log object.
-    #[doc(hidden)]
     pub async fn open_log(&self, place: Place, bytes: Bytes) -> Result<OpenedLog, ChainError> {
         let header = Header::parse(&bytes, ObjectName { kind: ObjectKind::Log, id: None });
         self.ensure_listed_seed(header.map_err(AccessError::from)?.index_seed).await?;

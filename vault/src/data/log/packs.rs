@@ -81,7 +81,7 @@ impl Packs {
     }
 
     /// The last one of an epoch.
-    pub fn last_of(&self, epoch: u64) -> Option<&Arc<Pack>> {
+    pub(crate) fn last_of(&self, epoch: u64) -> Option<&Arc<Pack>> {
         self.0.range((epoch, 0)..=(epoch, u64::MAX)).next_back().map(|(_, pack)| pack)
     }
 

@@ -8,7 +8,6 @@ use std::fmt;
 
 /// A setting for which the nodes state several values.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Disagreement<'a> {
     /// Its name in agent.yaml.
     pub setting: &'static str,

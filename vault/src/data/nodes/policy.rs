@@ -22,7 +22,6 @@ const SHORTEST_INHERITED_WINDOW: Duration = Duration::from_secs(86_400);
 
 /// What a vault promises to keep.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Policy {
     /// The rules for each time zone in which a node counts days; a snapshot stays if any keeps it.
     /// Empty: the head's rules apply, but cannot be used on this machine.

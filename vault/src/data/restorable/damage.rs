@@ -55,14 +55,12 @@ impl StoredObject {
 
 impl Chain {
     /// What is known of the objects in this chain's store.
-    #[doc(hidden)]
     pub fn damage(&self) -> &Damage {
         self.access().store().damage()
     }
 
     /// The snapshots that need an object which is known to be lost or unavailable, each with the
     /// condition of its worst object.
-    #[doc(hidden)]
     pub fn broken_snapshots(&self) -> BTreeMap<u64, Condition> {
         let snapshots = self.catalogue().numbers();
         let mut broken = BTreeMap::new();
@@ -79,7 +77,6 @@ impl Chain {
 
     /// The snapshots that have lost nothing, but need an object or a wrapped key that is
     /// unavailable. They restore again when the store returns it.
-    #[doc(hidden)]
     pub fn unavailable_snapshots(&self) -> BTreeSet<u64> {
         let faults = self.damage().faults();
         let is_unavailable = |name: &String| faults.get(name).is_some_and(|fault| !fault.is_lost());

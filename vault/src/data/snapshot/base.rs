@@ -6,7 +6,7 @@ use crate::chain::Chain;
 use crate::chain::access::Access;
 use crate::chain::state::object_id;
 use crate::format::{
-    DIGEST_KEY_BYTES, DigestKey, HEADER_BYTES, ObjectId, Record, SegmentIndex, encode_live, live_of,
+    DigestKey, HEADER_BYTES, ObjectId, Record, SegmentIndex, encode_live, live_of,
 };
 use crate::proto::segment_ref::Class;
 use crate::proto::{Body, CatalogueEntry, Facts, ObjectKind, SegmentRef, SmallBucket};
@@ -103,7 +103,7 @@ impl Base {
     /// Whether this is still the newest snapshot, and its objects are still the chain's live set.
     /// The live set alone is not enough: another snapshot may have the same objects and belong to
     /// another lineage.
-    pub fn is_of(&self, chain: &Chain) -> bool {
+    pub(crate) fn is_of(&self, chain: &Chain) -> bool {
         let latest = chain.catalogue().latest().map(|entry| entry.number);
         latest == self.entry.as_ref().map(|entry| entry.number) && live_set(chain) == self.objects
     }
@@ -120,7 +120,7 @@ impl Base {
 
     /// Which segments to copy forward, and the size of new segments. Before the first snapshot, the
     /// source's size is used to estimate the live bytes.
-    pub fn merge_plan(&self, source_bytes: u64) -> MergePlan {
+    pub(crate) fn merge_plan(&self, source_bytes: u64) -> MergePlan {
         let superseded = |segment: &&SegmentRef| segment.class() == Class::Superseded;
         let mut newer = self.body.segments.iter().filter(superseded).count();
         let mut short_lived = |segment: &SegmentRef| {
@@ -279,13 +279,6 @@ impl OpenIndex {
             entries: index.ordered().map(entry).collect(),
             key: index.object().digest_key(),
         }
-    }
-}
-
-impl OpenIndex {
-    /// The secret that keys its digests.
-    pub fn digest_key(&self) -> [u8; DIGEST_KEY_BYTES] {
-        self.key.secret()
     }
 }
 

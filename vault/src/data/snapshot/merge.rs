@@ -101,7 +101,7 @@ impl Decoded {
     }
 
     /// Takes the plaintext's memory out.
-    pub fn take_plain(&mut self) -> Vec<u8> {
+    pub(crate) fn take_plain(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.plain)
     }
 

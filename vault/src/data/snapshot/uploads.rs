@@ -147,7 +147,7 @@ impl Uploads {
 
 /// Before a commit: checks that objects that were uploaded more than an hour ago still exist with
 /// their size.
-pub async fn recheck(access: &Access, uploaded: &[Uploaded]) -> Result<(), StoreError> {
+pub(crate) async fn recheck(access: &Access, uploaded: &[Uploaded]) -> Result<(), StoreError> {
     for object in uploaded {
         if access.clock().boot_ms() - object.boot_ms <= RECHECK_AFTER_MS {
             continue;

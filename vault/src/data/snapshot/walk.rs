@@ -19,9 +19,10 @@ mod compare;
 mod tests;
 mod types;
 
+pub(crate) use types::{BaseEntry, BaseIndex};
 pub use types::{
-    BaseEntry, BaseIndex, BaseSegment, Emit, Finding, LiveTotals, Mode, NotNamed, Rev, SourceItem,
-    SourceRecord, Target, Unsorted, WalkResult, WalkedSegment,
+    BaseSegment, Emit, Finding, LiveTotals, Mode, NotNamed, Rev, SourceItem, SourceRecord, Target,
+    Unsorted, WalkResult, WalkedSegment,
 };
 
 use crate::data::snapshot::history::SourceFacts;
@@ -108,25 +109,25 @@ impl Walk {
     }
 
     /// Sets the source's own counts and digest: it sends only differences.
-    pub fn with_totals(mut self, totals: LiveTotals) -> Walk {
+    pub(crate) fn with_totals(mut self, totals: LiveTotals) -> Walk {
         self.totals = Some(totals);
         self
     }
 
     /// Whether the source sends the records of this segment only where they differ.
-    pub fn has_only_differences(&self, segment: usize) -> bool {
+    pub(crate) fn has_only_differences(&self, segment: usize) -> bool {
         self.segments[segment].only_differences
     }
 
     /// Also compares keys as long as no record is equal.
-    pub fn with_tag_key(mut self, key: TagKey) -> Walk {
+    pub(crate) fn with_tag_key(mut self, key: TagKey) -> Walk {
         self.tag_key = Some(key);
         self
     }
 
     /// Skips the segment whose index was needed, because it is lost. None of its records stays
     /// live, so the source's records are uploaded again.
-    pub fn skip_lost(&mut self, segment: usize) {
+    pub(crate) fn skip_lost(&mut self, segment: usize) {
         assert_eq!(self.queue.get(self.opened), Some(&segment), "an index that was not needed");
         self.opened += 1;
         let BaseSegment { id, range, .. } = self.segments[segment];
@@ -135,21 +136,21 @@ impl Walk {
     }
 
     /// Nothing is known of the base because its body, `id`, is lost.
-    pub fn lose_base(&mut self, id: ObjectId) {
+    pub(crate) fn lose_base(&mut self, id: ObjectId) {
         self.lost.push(((i64::MIN, i64::MIN), (i64::MAX, i64::MAX)));
         self.add_finding(Finding::Lost(id));
     }
 
     /// The segment whose index must be added before a record at `rev` can be taken; with `None`,
     /// before `finish`. The number is its place in the list given to `new`.
-    pub fn needed_index(&self, rev: Option<Rev>) -> Option<usize> {
+    pub(crate) fn needed_index(&self, rev: Option<Rev>) -> Option<usize> {
         let next = *self.queue.get(self.opened)?;
         let reached = rev.is_none_or(|rev| self.segments[next].range.0 <= rev);
         reached.then_some(next)
     }
 
     /// Adds the index that was needed.
-    pub fn add_index(&mut self, segment: usize, index: Box<dyn BaseIndex>) {
+    pub(crate) fn add_index(&mut self, segment: usize, index: Box<dyn BaseIndex>) {
         assert_eq!(self.queue.get(self.opened), Some(&segment), "an index that was not needed");
         self.opened += 1;
         // The source has nothing more below this segment. Without this, one that sends few
@@ -192,7 +193,7 @@ impl Walk {
     ///
     /// # Panics
     /// If an index is needed first.
-    pub fn take_gone(&mut self, rev: Rev) -> Result<Result<(), NotNamed>, Unsorted> {
+    pub(crate) fn take_gone(&mut self, rev: Rev) -> Result<Result<(), NotNamed>, Unsorted> {
         if rev <= self.last {
             return Err(Unsorted { last: self.last, next: rev });
         }

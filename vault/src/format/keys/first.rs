@@ -29,7 +29,6 @@ impl Providers {
     }
 
     /// The first key as the configuration names it, without asking a KMS.
-    #[doc(hidden)]
     pub fn first_name(&self) -> KeyName {
         self.first().key_name()
     }

@@ -41,14 +41,12 @@ impl Keyring {
     }
 
     /// Adds the seeds of another keyring.
-    #[doc(hidden)]
     pub fn extend_from(&mut self, other: &Keyring) {
         self.data.extend(other.data.clone());
         self.index.extend(other.index.clone());
     }
 
     /// Forgets the seeds that are not wanted.
-    #[doc(hidden)]
     pub fn retain(&mut self, is_wanted: impl Fn(&SeedId) -> bool) {
         self.data.retain(|id, _| is_wanted(id));
         self.index.retain(|id, _| is_wanted(id));

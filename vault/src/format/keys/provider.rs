@@ -216,7 +216,7 @@ impl Providers {
     }
 
     /// Whether the recovery key comes first, so that no other provider wraps.
-    pub fn is_recovery_only(&self) -> bool {
+    pub(crate) fn is_recovery_only(&self) -> bool {
         self.first().kind() == ProviderKind::Recovery
     }
 

@@ -69,7 +69,7 @@ impl DataSeed {
     }
 
     /// Converts a data seed; `None` for an index seed.
-    pub fn from_seed(seed: Seed) -> Option<DataSeed> {
+    pub(crate) fn from_seed(seed: Seed) -> Option<DataSeed> {
         (seed.kind == SeedKind::Data).then_some(DataSeed(seed))
     }
 
@@ -91,7 +91,7 @@ impl IndexSeed {
     }
 
     /// Converts an index seed; `None` for a data seed.
-    pub fn from_seed(seed: Seed) -> Option<IndexSeed> {
+    pub(crate) fn from_seed(seed: Seed) -> Option<IndexSeed> {
         (seed.kind == SeedKind::Index).then_some(IndexSeed(seed))
     }
 

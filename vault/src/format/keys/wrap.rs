@@ -41,7 +41,7 @@ impl NewWrap {
     }
 
     /// Like `random`, with the ephemeral secret for a recovery wrap.
-    pub fn for_recovery(entropy: &mut dyn Entropy) -> NewWrap {
+    pub(crate) fn for_recovery(entropy: &mut dyn Entropy) -> NewWrap {
         let mut ephemeral = Zeroizing::new([0; 32]);
         entropy.fill(&mut *ephemeral);
         NewWrap { ephemeral: Some(ephemeral), ..NewWrap::random(entropy) }
@@ -113,7 +113,7 @@ impl Providers {
     }
 
     /// Wraps a seed for the recovery key; `new` comes from [`NewWrap::for_recovery`].
-    pub fn wrap_for(
+    pub(crate) fn wrap_for(
         &self,
         recipient: Recipient,
         seed: &Seed,

@@ -19,7 +19,7 @@ const FRAME_BYTES: usize = 1 << 20;
 
 /// The content of a pack that is not sealed yet.
 #[derive(Default)]
-pub struct PackBuilder {
+pub(crate) struct PackBuilder {
     messages: Vec<LogObject>,
     /// Whether any record of a key is sensitive, and all of them.
     keys: BTreeMap<Vec<u8>, (bool, Vec<OwnedRecord>)>,
@@ -66,7 +66,7 @@ impl PackBuilder {
     }
 
     /// Adds the next record in order of revision, which changes `key`.
-    pub fn add_record(&mut self, key: &[u8], is_sensitive: bool, record: OwnedRecord) {
+    pub(crate) fn add_record(&mut self, key: &[u8], is_sensitive: bool, record: OwnedRecord) {
         let own = match self.keys.get_mut(key) {
             Some(own) => own,
             None => self.keys.entry(key.to_vec()).or_default(),

@@ -82,7 +82,7 @@ impl SegmentIndex {
 
     /// Opens an index from two range reads: the object's first 272 bytes, and `index_length` bytes
     /// from `index_offset`. The index's own SHA-256 is compared with the reference.
-    pub fn open_ranges(
+    pub(crate) fn open_ranges(
         header: &[u8],
         sealed: &[u8],
         reference: &SegmentRef,
@@ -121,7 +121,7 @@ impl SegmentIndex {
     }
 
     /// The records of one frame, in revision order.
-    pub fn frame_records<'a>(
+    pub(crate) fn frame_records<'a>(
         &'a self,
         frame: &SegmentFrame,
     ) -> impl Iterator<Item = IndexRecord> + use<'a> {

@@ -108,7 +108,7 @@ impl<W: Write> SegmentWriter<W> {
     }
 
     /// Compresses frames on the compressor's thread.
-    pub fn with_compressor(mut self, compressor: Option<Compressor>) -> SegmentWriter<W> {
+    pub(crate) fn with_compressor(mut self, compressor: Option<Compressor>) -> SegmentWriter<W> {
         self.compressor = compressor;
         self
     }

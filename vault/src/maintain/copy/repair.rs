@@ -25,7 +25,6 @@ impl Vault {
     ///
     /// # Errors
     /// A store fails, or the replica has a commit that this vault does not have.
-    #[doc(hidden)]
     #[crate::boxed(?Send)]
     pub async fn repair_from(&self, replica: &Vault, log: &Log) -> Result<Vec<String>, CopyError> {
         let (chain, names) = (self.chain(), self.access().names());
@@ -59,7 +58,6 @@ impl Vault {
     ///
     /// # Errors
     /// A store fails, or the vault does not open with these seeds either.
-    #[doc(hidden)]
     #[crate::boxed(?Send)]
     pub async fn lend_seeds(
         &self,

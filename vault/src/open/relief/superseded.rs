@@ -19,7 +19,6 @@ use std::collections::BTreeSet;
 pub const CHAINS_AT_ONCE: usize = 8;
 
 /// A relief chain as a listing shows it.
-#[non_exhaustive]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MarkedRelief {
     /// The chain.
@@ -87,7 +86,7 @@ pub(crate) async fn copy_marks(own: &Chain, target: &Store) -> Result<(), ChainE
 /// Deletes the marks whose commits the cluster's `own` chain has replaced. Nobody could tell that
 /// once its floor has passed them.
 #[crate::boxed]
-pub async fn delete_stale_marks(own: &Chain) -> Result<(), ChainError> {
+pub(crate) async fn delete_stale_marks(own: &Chain) -> Result<(), ChainError> {
     let store = own.access().store();
     delete_stale(own, store, list(store, own.access().cluster()).await?).await
 }
@@ -137,11 +136,6 @@ impl MarkedRelief {
 
     fn name_of(&self, Mark { snapshot, head }: &Mark) -> String {
         format!("{}{snapshot}-{}-{}-{}", self.prefix(), head.era, head.number, head.sha256)
-    }
-
-    /// Whether it has marks, valid or stale.
-    pub fn has_marks(&self) -> bool {
-        !self.marks.is_empty()
     }
 
     /// Whether `other` is a copy of this chain that has no further snapshot.

@@ -99,9 +99,7 @@ impl Profile {
 
 /// A file's text; empty if the file does not exist.
 fn read(file: &Path) -> Zeroizing<String> {
-    let text = read_file(file).and_then(|bytes| {
-        Ok(Zeroizing::new(read_text(&bytes).map_err(std::io::Error::other)?.into_owned()))
-    });
+    let text = read_file(file).and_then(|bytes| read_text(&bytes).map_err(std::io::Error::other));
     text.unwrap_or_else(|error| {
         if error.kind() != std::io::ErrorKind::NotFound {
             tracing::warn!("cannot read {}: {error}", file.display());
@@ -117,7 +115,7 @@ fn find(credentials: &str, config: &str, wanted: &str) -> Profile {
     for text in [config, credentials] {
         // The section, and the indent and the name of the last setting in it.
         let (mut section, mut outer) = (("", ""), None::<(usize, &str)>);
-        for line in text.trim_start_matches('\u{feff}').lines() {
+        for line in text.lines() {
             let (indent, line) = (line.len() - line.trim_start().len(), line.trim());
             let parent = outer.filter(|(own, _)| *own < indent).map(|(_, name)| name);
             if let Some(title) = line.strip_prefix('[') {
@@ -161,7 +159,7 @@ fn find(credentials: &str, config: &str, wanted: &str) -> Profile {
 mod tests {
     use super::*;
 
-    const CREDENTIALS: &str = "\u{feff}# written by hand\r\n[default]\r\naws_access_key_id = AKIA1\r\n\
+    const CREDENTIALS: &str = "# written by hand\r\n[default]\r\naws_access_key_id = AKIA1\r\n\
         aws_secret_access_key=a/b+c=\r\n\r\n[prod]\r\nAWS_ACCESS_KEY_ID=AKIA2\r\n\
         aws_secret_access_key = two\r\naws_session_token = t==\r\n";
     const CONFIG: &str = "[default]\nregion = eu-west-1\ns3 =\n  region = wrong\n\

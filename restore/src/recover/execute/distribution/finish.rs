@@ -24,7 +24,6 @@ const TIMEOUT: Duration = Duration::from_secs(900);
 
 impl Preparation {
     /// What `--join` on another server takes for this one.
-    #[doc(hidden)]
     pub fn own_host(&self) -> String {
         let node = &self.node.prepared;
         let named = Addresses::of(&node.files, &node.layout()).all().first().copied();
@@ -37,7 +36,6 @@ impl Preparation {
     ///
     /// # Errors
     /// A step has failed. Running the recovery again continues it.
-    #[doc(hidden)]
     pub async fn finish(mut self, mandate: Mandate<'_>) -> Result<Report, RecoverError> {
         // A reset outlives a run that is killed.
         let is_reset = |shell: &crate::node::Command| {

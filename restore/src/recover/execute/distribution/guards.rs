@@ -40,7 +40,6 @@ pub(super) async fn works(node: &Prepared, server: &Server) -> bool {
 
 impl Preparation {
     /// Whether it begins a new cluster from the vault's state.
-    #[doc(hidden)]
     pub fn resets(&self) -> bool {
         self.snapshot.is_some()
     }
@@ -50,7 +49,6 @@ impl Preparation {
     ///
     /// # Errors
     /// The reason, with what to do.
-    #[doc(hidden)]
     pub async fn check_finish(&self) -> Result<(), RecoverError> {
         self.checks.refusal(&ForRecover::Unfinishable)?;
         let works = works(&self.node.prepared, &self.server).await;

@@ -5,7 +5,8 @@ use holdfast_policies::level::meaning;
 use holdfast_vault::format::hex;
 use holdfast_vault::proto::{Report, UnrecordedDrill};
 use jiff::civil::Date;
-use serde::Serialize;
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
 
 use super::utc_date;
 use crate::verify::drill::age::{DataAge, OVERDUE};
@@ -32,6 +33,18 @@ pub struct PastDrill {
     pub recovery_ms: Option<i64>,
     /// The machine that it ran on.
     pub host: String,
+    /// How old the restored data was; `None`: that is not known.
+    #[serde(flatten, serialize_with = "age_fields")]
+    pub age: Option<DataAge>,
+}
+
+fn age_fields<S: Serializer>(age: &Option<DataAge>, to: S) -> Result<S::Ok, S::Error> {
+    let mut fields = to.serialize_map(None)?;
+    fields.serialize_entry("data_age_ms", &age.map(|age| age.ms))?;
+    fields.serialize_entry("data_age_limit_ms", &age.and_then(|age| age.limit_ms))?;
+    fields.serialize_entry("is_data_age_estimated", &age.is_some_and(|age| age.is_estimate))?;
+    fields.serialize_entry("is_data_overdue", &age.is_some_and(|age| age.is_overdue()))?;
+    fields.end()
 }
 
 /// How a drill has ended, best first.
@@ -50,6 +63,11 @@ impl PastDrill {
     /// The day on which it ended.
     pub fn date(&self) -> Date {
         utc_date(self.finished_ms)
+    }
+
+    /// Whether its data was overdue.
+    pub fn is_overdue(&self) -> bool {
+        self.age.is_some_and(|age| age.is_overdue())
     }
 
     /// The summary with the error.
@@ -88,6 +106,7 @@ impl PastDrill {
             is_of_older_state: report.is_of_older_state,
             recovery_ms: Some(report.recovery_ms).filter(|ms| *ms > 0),
             host: report.host.clone(),
+            age,
         }
     }
 }
@@ -104,6 +123,7 @@ impl From<UnrecordedDrill> for PastDrill {
             is_of_older_state: false,
             recovery_ms: None,
             host: drill.host,
+            age: None,
         }
     }
 }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use askama::Template;
 use jiff::Timestamp;
 
-use super::markup::Markup;
 use crate::support::text;
 use crate::verify::drill::{DrillResult, History, PastDrill};
 
@@ -18,6 +18,9 @@ const LEFT: i64 = 64;
 const RIGHT: i64 = 40;
 /// The least room for one of its labels.
 const LABEL: i64 = 100;
+/// The ends of the axis of recovery times.
+const TOP: i64 = 14;
+const BOTTOM: i64 = 190;
 
 /// The axis of time.
 #[derive(Clone, Copy)]
@@ -42,8 +45,8 @@ impl Axis {
         LEFT + passed * self.length / (self.until_ms - self.from_ms)
     }
 
-    /// Draws a line from `top` to `bottom` at some round times, and their labels below.
-    fn draw(self, out: &mut Markup, top: i64, bottom: i64) {
+    /// The places and labels of some round times.
+    fn ticks(self) -> Vec<(i64, String)> {
         let least = (self.until_ms - self.from_ms) / (self.length / LABEL);
         let steps = [1_000, MINUTE_MS].map(|unit| [1, 2, 5, 15, 30].map(|count| count * unit));
         let hours = [1, 2, 3, 6, 12].map(|count| count * HOUR_MS);
@@ -54,13 +57,11 @@ impl Axis {
             MINUTE_MS..DAY_MS => "%b %d %H:%M",
             _ => "%Y-%m-%d",
         };
-        for time_ms in (self.from_ms / step + 1..=self.until_ms / step).map(|count| count * step) {
-            let Ok(time) = Timestamp::from_millisecond(time_ms) else { continue };
-            let x = self.x(time_ms);
-            out.add(r#"<path class="grid" d="M{} {}V{}"/>"#, &[&x, &top, &bottom]);
-            let label = r#"<text x="{}" y="{}" text-anchor="middle">{}</text>"#;
-            out.add(label, &[&x, &(bottom + 16), &time.strftime(format)]);
-        }
+        let times = (self.from_ms / step + 1..=self.until_ms / step).map(|count| count * step);
+        let times = times.filter_map(|ms| Timestamp::from_millisecond(ms).ok());
+        times
+            .map(|time| (self.x(time.as_millisecond()), time.strftime(format).to_string()))
+            .collect()
     }
 }
 
@@ -70,52 +71,49 @@ fn round_above(number: i64) -> i64 {
     round.into_iter().find(|round| *round > number).unwrap_or(i64::MAX)
 }
 
-fn cross(out: &mut Markup, x: i64, y: i64) {
-    out.add(r#"<path class="cross" d="M{} {}l10 10m0 -10l-10 10"/>"#, &[&(x - 5), &(y - 5)]);
-}
-
-fn ring(out: &mut Markup, x: i64, y: i64) {
-    out.add(r#"<circle class="ring" cx="{}" cy="{}" r="10"/>"#, &[&x, &y]);
+/// Marks are in sets, because many can fall on one place.
+#[derive(Template)]
+#[template(path = "restorable_times.html")]
+pub(super) struct RestorableTimes {
+    axis: Axis,
+    bars: BTreeSet<(i64, i64)>,
+    snapshots: BTreeSet<(bool, i64)>,
+    rings: Vec<i64>,
 }
 
 /// The snapshots and the log between two times, with a ring around the snapshot `drilled`.
 pub(super) fn restorable_times(
-    out: &mut Markup,
     history: &History,
     drilled: u64,
     (from_ms, until_ms): (i64, i64),
-) {
+) -> RestorableTimes {
     let axis = Axis::new(from_ms, until_ms, WIDTH);
-    out.add(r#"<svg viewBox="0 0 800 92" role="img" aria-label="Restorable times">"#, &[]);
-    axis.draw(out, 4, 70);
-    out.add(r#"<text x="0" y="26">snapshots</text><text x="0" y="56">log</text>"#, &[]);
     let logged = history.logged.iter().filter(|(_, last)| *last >= axis.from_ms);
-    // Sets, because many marks can fall on one place.
-    for (x, end) in BTreeSet::from_iter(logged.map(|it| (axis.x(it.0), axis.x(it.1)))) {
-        let bar = r#"<rect class="log" x="{}" y="42" width="{}" height="20"/>"#;
-        out.add(bar, &[&x, &(end - x).max(1)]);
-    }
     let shown = || history.snapshots.iter().filter(|it| it.taken_ms >= axis.from_ms);
-    for (is_broken, x) in BTreeSet::from_iter(shown().map(|it| (it.is_broken, axis.x(it.taken_ms))))
-    {
-        match is_broken {
-            true => cross(out, x, 22),
-            false => out.add(r#"<path class="tick" d="M{} 15v14"/>"#, &[&x]),
-        }
+    RestorableTimes {
+        axis,
+        bars: logged.map(|it| (axis.x(it.0), (axis.x(it.1) - axis.x(it.0)).max(1))).collect(),
+        snapshots: shown().map(|it| (it.is_broken, axis.x(it.taken_ms))).collect(),
+        rings: shown().filter(|it| it.number == drilled).map(|it| axis.x(it.taken_ms)).collect(),
     }
-    shown().filter(|it| it.number == drilled).for_each(|it| ring(out, axis.x(it.taken_ms), 22));
-    out.add("</svg>\n", &[]);
+}
+
+#[derive(Template)]
+#[template(path = "recovery_times.html")]
+pub(super) struct RecoveryTimes<'a> {
+    width: i64,
+    axis: Axis,
+    lines: Vec<(i64, String)>,
+    drills: Vec<(&'a PastDrill, (i64, i64))>,
+    own: Option<(i64, i64)>,
 }
 
 /// The recovery time of each drill, with a ring around `own`.
-pub(super) fn recovery_times(
-    out: &mut Markup,
-    drills: &[PastDrill],
+pub(super) fn recovery_times<'a>(
+    drills: &'a [PastDrill],
     own: Option<&PastDrill>,
     width: i64,
-) {
-    const TOP: i64 = 14;
-    const BOTTOM: i64 = 190;
+) -> RecoveryTimes<'a> {
     let times = || drills.iter().map(|it| it.finished_ms);
     let axis = Axis::new(times().min().unwrap_or(0), times().max().unwrap_or(0), width);
     let took = |drill: &PastDrill| drill.recovery_ms.unwrap_or(0).clamp(0, 365 * DAY_MS);
@@ -124,31 +122,16 @@ pub(super) fn recovery_times(
     let step = round_above(longest * 10 / unit_ms / 5) * unit_ms / 10;
     let lines = longest / step + 1;
     let y = |ms: i64| BOTTOM - ms * (BOTTOM - TOP) / (lines * step);
-    out.add(r#"<svg viewBox="0 0 {} 214" role="img" aria-label="Recovery times">"#, &[&width]);
-    axis.draw(out, TOP, BOTTOM + 4);
-    out.add(r#"<text x="0" y="{}">UTC</text>"#, &[&(BOTTOM + 20)]);
-    for ms in (0..=lines).map(|line| line * step) {
-        let tenths = ms * 10 / unit_ms;
-        let number = format!("{}.{}", tenths / 10, tenths % 10);
-        let number = if step % unit_ms == 0 { number.trim_end_matches(".0") } else { &number };
-        out.add(r#"<path class="grid" d="M{} {}h{}"/>"#, &[&LEFT, &y(ms), &axis.length]);
-        let label = r#"<text x="{}" y="{}" text-anchor="end">{} {}</text>"#;
-        out.add(label, &[&(LEFT - 8), &(y(ms) + 4), &number, &unit]);
+    let line = |ms: i64| match (ms * 10 / unit_ms, step % unit_ms) {
+        (tenths, 0) => (y(ms), format!("{} {unit}", tenths / 10)),
+        (tenths, _) => (y(ms), format!("{}.{} {unit}", tenths / 10, tenths % 10)),
+    };
+    let place = |drill: &PastDrill| (axis.x(drill.finished_ms), y(took(drill)));
+    RecoveryTimes {
+        width,
+        axis,
+        lines: (0..=lines).map(|count| line(count * step)).collect(),
+        drills: drills.iter().map(|drill| (drill, place(drill))).collect(),
+        own: own.map(place),
     }
-    for drill in drills {
-        let (x, y) = (axis.x(drill.finished_ms), y(took(drill)));
-        out.add("<g><title>{}</title>", &[&text::time(drill.finished_ms)]);
-        match drill.result {
-            DrillResult::Passed => {
-                out.add(r#"<circle class="dot" cx="{}" cy="{}" r="4"/>"#, &[&x, &y]);
-            }
-            DrillResult::Partial => {
-                out.add(r#"<path class="triangle" d="M{} {}l6 10h-12z"/>"#, &[&x, &(y - 6)]);
-            }
-            DrillResult::Failed => cross(out, x, y),
-        }
-        out.add("</g>", &[]);
-    }
-    own.iter().for_each(|own| ring(out, axis.x(own.finished_ms), y(took(own))));
-    out.add("</svg>\n", &[]);
 }

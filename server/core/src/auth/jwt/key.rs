@@ -12,8 +12,11 @@ use aws_lc_rs::signature::{
     RSA_PSS_SHA512, RsaEncoding, RsaKeyPair, VerificationAlgorithm,
 };
 
+use x509_parser::parse_x509_certificate;
+use x509_parser::pem::parse_x509_pem;
+use zeroize::Zeroizing;
+
 use super::Method;
-use crate::auth::der;
 
 /// A problem with the configured keys. The first two messages begin with etcd's text.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -114,12 +117,19 @@ fn unusable(which: &'static str, method: Method, reason: &str) -> KeyError {
     KeyError::Unusable { which, method: method.name(), reason: reason.to_owned() }
 }
 
+/// The label and the bytes of a file's first PEM block.
+pub(super) fn first_pem_block(file: &[u8]) -> Option<(String, Zeroizing<Vec<u8>>)> {
+    let (_, block) = parse_x509_pem(file).ok()?;
+    Some((block.label, Zeroizing::new(block.contents)))
+}
+
 fn read_public(method: Method, file: &[u8]) -> Result<Verifier, KeyError> {
     let wrong = |reason: &str| unusable("pub-key", method, reason);
-    let (label, der) = der::first_pem_block(file).ok_or_else(|| wrong("not a PEM file"))?;
+    let (label, der) = first_pem_block(file).ok_or_else(|| wrong("not a PEM file"))?;
     let der = match label.as_str() {
         "CERTIFICATE" => {
-            der::certificate_key(&der).ok_or_else(|| wrong("not a readable certificate"))?
+            let read = parse_x509_certificate(&der);
+            read.map_err(|_| wrong("not a readable certificate"))?.1.tbs_certificate.subject_pki.raw
         }
         _ => &der[..],
     };
@@ -139,7 +149,7 @@ fn parse_public(method: Method, bytes: &[u8]) -> Option<Verifier> {
 
 fn read_private(method: Method, file: &[u8]) -> Result<(Signer, Verifier), KeyError> {
     let wrong = |reason: &str| unusable("priv-key", method, reason);
-    let (_, der) = der::first_pem_block(file).ok_or_else(|| wrong("not a PEM file"))?;
+    let (_, der) = first_pem_block(file).ok_or_else(|| wrong("not a PEM file"))?;
     let rejected = |error: aws_lc_rs::error::KeyRejected| wrong(&error.to_string());
     let (signer, public) = match kind(method) {
         Kind::Hmac(_) => return Err(KeyError::Missing),

@@ -1,7 +1,6 @@
 //! Tests of signed tokens: all methods, all key formats, and every flipped byte.
 
 use super::*;
-use crate::auth::der;
 use aws_lc_rs::encoding::{AsDer, EcPrivateKeyRfc5915Der, Pkcs8V1Der, PublicKeyX509Der};
 use aws_lc_rs::rsa::KeySize;
 use aws_lc_rs::signature::{
@@ -104,7 +103,9 @@ fn pkcs1_pkcs8_sec1_and_certificates_are_accepted() {
     let (pkcs8, _) = pair(Method::Rs256);
     let signer = Jwt::new(Method::Rs256, TTL, Some(&pkcs1), Some(&pkcs8)).unwrap();
     assert!(signer.sign(&alice(), NOW).is_ok());
-    let (_, whole) = der::first_pem_block(&pkcs8).unwrap();
+    let (_, whole) = key::first_pem_block(&pkcs8).unwrap();
+    let spaced = format!("a note\n{}", String::from_utf8_lossy(&pkcs8).replace('\n', "\r\n\r\n"));
+    assert_eq!(key::first_pem_block(spaced.as_bytes()).unwrap().1, whole);
     // The last octet string of PKCS#8 holds PKCS#1.
     let inner = (0..whole.len()).find_map(|at| {
         let rest = whole.get(at..)?;

@@ -10,9 +10,6 @@ use super::Wal;
 use crate::wal::disk::LogDisk;
 use crate::wal::segment_name;
 
-/// The default number of newest segments and .snap files to keep; upstream's `--max-wals`.
-pub const KEEP_FILES: usize = 5;
-
 /// A task for another thread: removes old segments or .snap files.
 #[derive(Debug)]
 pub struct PurgeTask<D: LogDisk> {
@@ -49,7 +46,7 @@ impl<D: LogDisk> Wal<D> {
 
 impl<D: LogDisk> PurgeTask<D> {
     /// The task that removes all .snap files in a directory except the newest `keep`.
-    pub fn of_snapshots(disk: D, snap_dir: &Path, keep: usize) -> Self {
+    pub(crate) fn of_snapshots(disk: D, snap_dir: &Path, keep: usize) -> Self {
         PurgeTask { disk, dir: snap_dir.to_owned(), suffix: ".snap", keep, in_use: None }
     }
 

@@ -80,9 +80,9 @@ fn unlocked_segments_are_purged_except_the_newest_five() {
     let names = segment_names(&disk, Path::new(DIR)).unwrap();
     assert!(names.len() > 8, "{names:?}");
     let (mut wal, contents) = open(&disk).unwrap();
-    assert_eq!(wal.purge_task(KEEP_FILES).run().unwrap(), Vec::<String>::new(), "all are locked");
+    assert_eq!(wal.purge_task(5).run().unwrap(), Vec::<String>::new(), "all are locked");
     wal.release_to(contents.entries.len() as u64);
-    let purged = wal.purge_task(KEEP_FILES).run().unwrap();
+    let purged = wal.purge_task(5).run().unwrap();
     assert_eq!(purged, names[..names.len() - 5]);
     let error = open(&disk).unwrap_err();
     assert!(matches!(error, WalOpenError::StartsAfterSnapshot { index: 0 }), "{error}");

@@ -68,7 +68,7 @@ pub struct LiveTotals {
 
 /// A record as an index describes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BaseEntry {
+pub(crate) struct BaseEntry {
     /// Its bit in the live bitmap.
     pub ordinal: u32,
     /// Its revision.
@@ -84,13 +84,9 @@ pub struct BaseEntry {
 }
 
 /// An opened segment index.
-pub trait BaseIndex: Send {
+pub(crate) trait BaseIndex: Send {
     /// The number of records.
     fn len(&self) -> u32;
-    /// Whether there are no records.
-    fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
     /// The record at this place, below `len`, in order of revision.
     fn entry(&self, place: u32) -> BaseEntry;
     /// The digest that this record would have in this segment.

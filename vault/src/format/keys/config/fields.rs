@@ -131,22 +131,9 @@ impl<'n> Cursor<'n> {
     /// Reads a positive duration in Go's syntax: `3s`, `1m30s`, `500ms`.
     pub(super) fn duration(&self) -> Result<Duration, Problem> {
         let wrong = || self.problem("must be a positive duration such as 3s or 500ms");
-        let mut rest = self.text()?;
-        let mut seconds = 0.0;
-        while !rest.is_empty() {
-            let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(wrong)?;
-            let (number, tail) = rest.split_at(end);
-            let number: f64 = number.parse().map_err(|_| wrong())?;
-            let units = [("ns", 1e-9), ("us", 1e-6), ("µs", 1e-6), ("ms", 1e-3), ("s", 1.0)];
-            let units = units.into_iter().chain([("m", 60.0), ("h", 3600.0)]);
-            let fitting =
-                units.filter_map(|(unit, factor)| Some((tail.strip_prefix(unit)?, factor)));
-            // `ms` must be tried before `m`, so the order of the list matters.
-            let (tail, factor) = fitting.into_iter().next().ok_or_else(wrong)?;
-            seconds += number * factor;
-            rest = tail;
-        }
-        let duration = Duration::try_from_secs_f64(seconds).map_err(|_| wrong())?;
+        // The library panics at 2^64 seconds.
+        let text = Some(self.text()?).filter(|text| text.len() <= 24).ok_or_else(wrong)?;
+        let duration = humantime::parse_duration(text).map_err(|_| wrong())?;
         if duration.is_zero() { Err(wrong()) } else { Ok(duration) }
     }
 }

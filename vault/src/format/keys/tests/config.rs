@@ -207,9 +207,9 @@ fn mistakes_outside_of_the_providers_are_reported() {
         ),
         (String::new(), "expected a mapping"),
         ("- a\n".into(), "line 1, column 1: expected a mapping, found a list"),
-        ("a: [\n".into(), "line 2, column 1: a value is missing here, or a bracket"),
-        ("a:\n\tb: c\n".into(), "line 2, column 1: the line is indented with a tab"),
-        ("[".repeat(100_000), "line 1, column 1: more than 100 brackets"),
+        ("a: [\n".into(), "line 2, column 1: it is not valid YAML"),
+        ("a:\n\tb: c\n".into(), "line 2, column 1: it is not valid YAML"),
+        ("[".repeat(100_000), "opening brackets"),
         ("a: !secret\n".into(), "begins with ! needs quotes"),
         (format!("{good}---\n{good}"), "several documents"),
     ];

@@ -1,8 +1,7 @@
-//! Two agents with one vault and one member. The slower one reads everything or begins again, and
-//! each snapshot has the member's data at its revision.
+//! Two agents with one vault and one member. Each snapshot has the member's data at its revision.
 
-use crate::changes::proxy::{Proxy, Trouble};
-use crate::changes::rounds::{
+use crate::backups::proxy::{Proxy, Trouble};
+use crate::backups::rounds::{
     Round, another_agent, assert_restores_to, one_round, site_for, write,
 };
 use crate::checks::State;
@@ -19,7 +18,7 @@ async fn added(site: &Site, known: usize) -> Vec<(u64, i64)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn agent_overtaken_by_another_reads_everything() {
+async fn an_agent_that_is_overtaken_stores_no_older_snapshot() {
     let etcd = Etcd::start(BUNDLED).await;
     let (client, site) = (etcd.client(), site_for(&etcd).await);
     write(&client, 300, 1..2).await;
@@ -27,37 +26,29 @@ async fn agent_overtaken_by_another_reads_everything() {
     let slow = another_agent(&site, &etcd, "slow", &proxy.endpoint());
     let quick = another_agent(&site, &etcd, "quick", &etcd.endpoint());
     for agent in [&slow, &quick] {
-        assert!(Round::of(&one_round(&site, agent).await).whole);
+        assert!(one_round(&site, agent).await.succeeded);
     }
     write(&client, 300, 2..3).await;
     proxy.cause(Trouble::Hold);
-    let (loser, (winner, won, now)) = tokio::join!(one_round(&site, &slow), async {
+    let (loser, (winner, won)) = tokio::join!(one_round(&site, &slow), async {
         proxy.wait_for_hold().await;
         write(&client, 300, 3..4).await;
         let won = State::read(&client).await.unwrap();
         let winner = one_round(&site, &quick).await;
-        write(&client, 300, 4..5).await;
-        let now = State::read(&client).await.unwrap();
         proxy.release();
-        (winner, won, now)
+        (winner, won)
     });
     let winner = Round::of(&winner);
-    assert!(!winner.whole && winner.hash_equal && winner.alarms == 0, "{winner:?}");
-    assert!(loser.err.contains("reading the whole database"), "{}", loser.err);
-    let loser = Round::of(&loser);
-    assert!(loser.whole && loser.hash_equal && loser.alarms == 0, "{loser:?}");
-    let both = added(&site, 2).await;
-    assert_eq!(both.len(), 2, "{both:?}");
-    for ((number, revision), state, name) in [(both[0], won, "winner"), (both[1], now, "loser")] {
-        assert_eq!(revision, state.contents.revision, "{name}");
-        assert_restores_to(&site, Some(number), &state, name).await;
-    }
-    // Then each makes incremental backups after the other's snapshots.
+    assert!(winner.hash_equal && winner.alarms == 0, "{winner:?}");
+    assert!(!loser.succeeded && loser.err.contains("behind the vault"), "{}", loser.err);
+    let added = added(&site, 2).await;
+    assert!(matches!(added[..], [(_, revision)] if revision == won.contents.revision), "{added:?}");
+    assert_restores_to(&site, None, &won, "winner").await;
     for (version, agent, name) in [(5, &slow, "slow"), (6, &quick, "quick")] {
         write(&client, 20, version..version + 1).await;
         let state = State::read(&client).await.unwrap();
         let round = Round::of(&one_round(&site, agent).await);
-        assert!(!round.whole && round.hash_equal && round.alarms == 0, "{name}: {round:?}");
+        assert!(round.hash_equal && round.alarms == 0, "{name}: {round:?}");
         assert_restores_to(&site, None, &state, name).await;
     }
 }
@@ -70,7 +61,7 @@ async fn two_simultaneous_rounds_both_succeed() {
     write(&client, 200, 1..2).await;
     let agents = ["one", "two"].map(|name| another_agent(&site, &etcd, name, &etcd.endpoint()));
     for agent in &agents {
-        assert!(Round::of(&one_round(&site, agent).await).whole);
+        assert!(one_round(&site, agent).await.succeeded);
     }
     let (mut known, mut stored) = (2, 0);
     for version in 2..6 {

@@ -11,10 +11,8 @@ use std::path::PathBuf;
 /// The log line about a round.
 #[derive(Debug)]
 pub(crate) struct Round {
-    pub(crate) received_bytes: u64,
     pub(crate) uploaded_bytes: u64,
     pub(crate) records: u64,
-    pub(crate) whole: bool,
     pub(crate) hash_equal: bool,
     pub(crate) alarms: u64,
 }
@@ -32,10 +30,8 @@ impl Round {
         let line = line.unwrap_or_else(|| panic!("no round:\n{}", output.err));
         let number = |name| field(line, name).parse().unwrap();
         Round {
-            received_bytes: number("received_bytes"),
             uploaded_bytes: number("uploaded_bytes"),
             records: number("records"),
-            whole: field(line, "whole") == "true",
             hash_equal: field(line, "hash_equal") == "Some(true)",
             alarms: number("alarms"),
         }

@@ -1,15 +1,14 @@
-//! Incremental backups when the member changes or ends between two rounds or during one.
+//! Backups when the member changes or ends between two rounds or during one.
 
-use crate::changes::proxy::{Proxy, Trouble};
-use crate::changes::rounds::{
+use crate::backups::proxy::{Proxy, Trouble};
+use crate::backups::rounds::{
     Round, another_agent, assert_restores, compact_behind, one_round, site_for, write,
 };
-use holdfast_tests::etcd::{BUNDLED, Etcd, Options};
+use holdfast_tests::etcd::{BUNDLED, Etcd};
 use holdfast_tests::site::Site;
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 /// All objects of the vault, by name.
 fn objects(site: &Site) -> BTreeSet<PathBuf> {
@@ -31,37 +30,27 @@ fn objects(site: &Site) -> BTreeSet<PathBuf> {
 /// 1,000 objects are some megabytes, more than the buffers between server and agent hold. So the
 /// server is still sending when it is killed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn server_killed_while_sending_changes_leaves_no_objects() {
-    // The server logs a finished stream with the level info.
-    let options = Options::new(BUNDLED).with_flags(&["--log-level", "info"]);
-    let mut etcd = Etcd::start_with(options).await;
+async fn server_killed_while_sending_leaves_no_objects() {
+    let mut etcd = Etcd::start(BUNDLED).await;
     let site = site_for(&etcd).await;
     write(&etcd.client(), 1_000, 1..2).await;
     let proxy = Proxy::start(&etcd.endpoint()).await;
     let agent = another_agent(&site, &etcd, "proxied", &proxy.endpoint());
-    assert!(Round::of(&one_round(&site, &agent).await).whole);
+    assert!(one_round(&site, &agent).await.succeeded);
     write(&etcd.client(), 1_000, 2..3).await;
     let before = objects(&site);
     proxy.cause(Trouble::Hold);
     let (output, ()) = tokio::join!(one_round(&site, &agent), async {
         proxy.wait_for_hold().await;
-        let log = etcd.log_tail();
-        let logged =
-            log.lines().filter(|line| line.contains("that were missing in a backup")).count();
-        assert_eq!(logged, 0, "the server has not finished: {log}");
         etcd.kill().await;
         proxy.release();
     });
-    assert!(!output.succeeded && output.err.contains("stream of changes"), "{}", output.err);
+    assert!(!output.succeeded && output.err.contains("stream"), "{}", output.err);
     assert_eq!(objects(&site), before, "no object was added");
     etcd.boot().await;
     let next = Round::of(&one_round(&site, &agent).await);
-    assert!(next.whole && next.hash_equal && next.alarms == 0, "{next:?}");
+    assert!(next.hash_equal && next.alarms == 0, "{next:?}");
     assert_restores(&site, &etcd, "after-a-kill").await;
-    write(&etcd.client(), 10, 3..4).await;
-    let after = Round::of(&one_round(&site, &agent).await);
-    assert!(!after.whole && after.hash_equal && after.alarms == 0, "{after:?}");
-    assert_restores(&site, &etcd, "and-after-that").await;
 }
 
 /// A defragmentation moves pages but does not change records.
@@ -71,7 +60,7 @@ async fn defragmentation_causes_no_upload() {
     let (client, site) = (etcd.client(), site_for(&etcd).await);
     write(&client, 4_000, 1..2).await;
     let first = Round::of(&site.back_up().await);
-    assert!(first.whole && first.hash_equal && first.alarms == 0, "{first:?}");
+    assert!(first.hash_equal && first.alarms == 0, "{first:?}");
     // A defragmentation replaces the file. It becomes smaller only if it had free pages.
     let file = |etcd: &Etcd| std::fs::metadata(etcd.database()).unwrap();
     // With new records, with a compaction that frees most pages, and without changes.
@@ -93,24 +82,11 @@ async fn defragmentation_causes_no_upload() {
         assert!(after < before || compacted.is_none(), "{name}: {before} to {after}");
         let round = Round::of(&site.back_up().await);
         println!("{name}: {round:?}, {new_bytes} bytes are new, the file {before} to {after}");
-        assert!(!round.whole && round.hash_equal && round.alarms == 0, "{name}: {round:?}");
+        assert!(round.hash_equal && round.alarms == 0, "{name}: {round:?}");
         // The margin is for revisions, versions and lengths, removed records, and the small
         // buckets.
         let limit = new_bytes + 200 * 60 + 4_400 * 4 + 64 * 1024;
-        assert!(round.received_bytes < limit, "{name}: {round:?}, {new_bytes} bytes are new");
+        assert!(round.uploaded_bytes < limit, "{name}: {round:?}, {new_bytes} bytes are new");
         assert_restores(&site, &etcd, name).await;
     }
-}
-
-/// The server must not wait for a caller that sends nothing.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn server_stops_quickly_while_a_caller_is_silent() {
-    let mut etcd = Etcd::start(BUNDLED).await;
-    write(&etcd.client(), 10, 1..2).await;
-    let held = crate::changes::request_changes(etcd.client()).await.map_err(drop);
-    assert!(held.is_ok());
-    let began = Instant::now();
-    etcd.stop().await;
-    assert!(began.elapsed() < Duration::from_secs(20), "{:?}", began.elapsed());
-    etcd.boot().await;
 }
