@@ -115,13 +115,12 @@ impl Schedule {
 
     /// Decides whether to run. `last_run` is the start of the last run, if known.
     ///
-    /// If the last run is later than `now` (because a clock was set back), it counts as a run at
-    /// `now`. Otherwise the wait for the next tick could be longer than the schedule says.
+    /// A last run after `now` was dated by a wrong clock, so its time is not known.
     pub fn due(&self, last_run: Option<Timestamp>, now: Timestamp) -> Decision {
-        let Some(last_run) = last_run else {
+        let Some(last_run) = last_run.filter(|last_run| *last_run <= now) else {
             return Decision::RunNow { reason: RunReason::NeverRan };
         };
-        let Some(first) = self.next_after(last_run.min(now)) else { return Decision::Never };
+        let Some(first) = self.next_after(last_run) else { return Decision::Never };
         if first > now {
             return Decision::WaitUntil(first);
         }

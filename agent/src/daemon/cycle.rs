@@ -25,7 +25,7 @@ use jiff::{SignedDuration, Timestamp};
 use std::fmt;
 
 /// How long a stopped job may take to end before the process ends anyway.
-pub const ABANDON_LIMIT: SignedDuration = SignedDuration::from_secs(15);
+pub(crate) const ABANDON_LIMIT: SignedDuration = SignedDuration::from_secs(15);
 
 /// A job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -109,7 +109,7 @@ pub enum Cause {
 }
 
 /// The time between two checks for drills elsewhere, after a failed one.
-pub const DRILL_CHECK_PAUSE: SignedDuration = SignedDuration::from_secs(20);
+pub(crate) const DRILL_CHECK_PAUSE: SignedDuration = SignedDuration::from_secs(20);
 /// The pause before a postponed drill is looked at again.
 const POSTPONED_DRILL_PAUSE: SignedDuration = SignedDuration::from_mins(5);
 /// The longest pause before a failed drill is tried again.
@@ -143,7 +143,7 @@ pub struct Settings {
 }
 
 /// The state machine.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Cycle {
     settings: Settings,
     history: RunHistory,
@@ -198,10 +198,11 @@ impl Settings {
 }
 
 impl Retry {
-    /// The time of the next attempt, at the earliest `now`. A clock that was set back makes it no
-    /// later.
+    /// The time of the next attempt, at the earliest `now`. If the clock was set back before its
+    /// beginning, the pause is over.
     fn at(&self, now: Timestamp) -> Timestamp {
-        self.since.min(now).checked_add(self.pause).unwrap_or(Timestamp::MAX).max(now)
+        let end = self.since.checked_add(self.pause).unwrap_or(Timestamp::MAX);
+        if now < self.since { now } else { end.max(now) }
     }
 }
 
@@ -235,7 +236,7 @@ impl Cycle {
     }
 
     /// Has the log packed after the round that is ending, and after its prune.
-    pub fn pack_next(&mut self) {
+    pub(crate) fn pack_next(&mut self) {
         self.pack_due = true;
     }
 
@@ -262,7 +263,7 @@ impl Cycle {
     }
 
     /// When the next round is due; `None`: never.
-    pub fn next_round(&self, now: Timestamp) -> Option<Timestamp> {
+    pub(crate) fn next_round(&self, now: Timestamp) -> Option<Timestamp> {
         match self.round_due(now) {
             Ok(_) => Some(now),
             Err(next) => next,
@@ -270,7 +271,7 @@ impl Cycle {
     }
 
     /// When the next drill is due; `None`: never.
-    pub fn next_drill(&self, now: Timestamp) -> Option<Timestamp> {
+    pub(crate) fn next_drill(&self, now: Timestamp) -> Option<Timestamp> {
         match self.drill_due(now) {
             Ok(_) => Some(now),
             Err(next) => next,
@@ -394,7 +395,7 @@ impl Cycle {
         let RunHistory { failures, last_attempt, .. } = self.history;
         if let (Some(last), 1..) = (last_attempt, failures) {
             let pause = self.settings.backoff.after(failures);
-            let at = last.min(now).checked_add(pause).unwrap_or(Timestamp::MAX);
+            let at = Retry { since: last, pause }.at(now);
             return if at <= now { Ok(Cause::Retry { failures }) } else { Err(Some(at)) };
         }
         due(&self.settings.rounds, self.history.last_round, now)
@@ -404,8 +405,7 @@ impl Cycle {
     fn rewrap_due(&self, now: Timestamp) -> Option<Timestamp> {
         let missing = self.wraps?;
         let pause = self.settings.backoff.after(missing.attempts);
-        let at = missing.since.min(now).checked_add(pause).unwrap_or(Timestamp::MAX);
-        Some(at.max(now))
+        Some(Retry { since: missing.since, pause }.at(now))
     }
 
     /// Why a drill is due now, or when the next one is. Before the first round there is nothing to

@@ -368,7 +368,7 @@ fn missed_ticks_cause_one_run_at_start() {
     let many = "missed 6 runs since 2026-11-20T07:00:00Z: running once now";
     assert_eq!(reason(due("2026-11-20T06:30:00Z")), many);
     assert!(reason(due("2020-01-01T00:00:00Z")).contains("1000 or more"));
-    assert_eq!(due("2031-01-01T00:00:00Z"), Decision::WaitUntil(at("2026-11-20T13:00:00Z")));
+    assert_eq!(reason(due("2031-01-01T00:00:00Z")), "no earlier run is known");
     let on_time = schedule.due(Some(at("2026-11-20T11:00:00Z")), at("2026-11-20T12:00:00Z"));
     assert_eq!(reason(on_time), "due at 2026-11-20T12:00:00Z");
 }

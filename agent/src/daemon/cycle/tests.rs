@@ -219,12 +219,16 @@ fn a_requested_round_begins_after_the_request() {
 
 #[test]
 fn a_clock_that_was_set_back_does_not_stop_the_rounds() {
-    let mut cycle = Cycle::new(settings(), ran(86_400));
-    let actions = cycle.step(Event::Wake, at(10));
-    assert_eq!(actions, [Action::WaitUntil(at(3600))]);
-    let failed = RunHistory { failures: 3, ..ran(86_400) };
-    let mut cycle = Cycle::new(settings(), failed);
-    assert_eq!(cycle.step(Event::Wake, at(10)), [Action::WaitUntil(at(130))]);
+    for failures in [0, 3] {
+        let mut cycle = Cycle::new(settings(), RunHistory { failures, ..ran(86_400) });
+        let mut actions = cycle.step(Event::Wake, at(10));
+        for job in [Job::Round, Job::Prune, Job::Drill] {
+            assert_eq!(started(&actions), Some(job), "the time of the last one is not known");
+            actions = cycle.step(Event::Finished(job, Ending::Done), at(10));
+        }
+        assert_eq!(actions, [Action::WaitUntil(at(3600))]);
+        assert_eq!(started(&cycle.step(Event::Wake, at(3600))), Some(Job::Round));
+    }
 }
 
 #[test]
@@ -334,7 +338,12 @@ proptest! {
             }
             for action in &actions {
                 match action {
-                    Action::WaitUntil(moment) => prop_assert!(*moment > at(now)),
+                    Action::WaitUntil(moment) => {
+                        prop_assert!(*moment > at(now));
+                        let mut woken = cycle.clone();
+                        let starts = started(&woken.step(Event::Wake, *moment)).is_some();
+                        prop_assert!(starts || terminated, "it waits for nothing");
+                    }
                     Action::Abandon(job) => prop_assert_eq!(Some(*job), running),
                     Action::Exit => prop_assert!(terminated),
                     Action::Start(..) => {}
