@@ -355,8 +355,9 @@ fn a_large_value_is_cut() {
 #[test]
 fn each_difference_in_a_long_line_is_marked() {
     let (reader, allowed) = (Reader::default(), [Vec::new()]);
-    let filler = "10.20.30.0/24,".repeat(12_000);
-    let list = |[first, last]: [&str; 2]| format!("{filler}{first},{filler}{last},{filler}");
+    // Only the part between the changes costs time, of which a comparison has little.
+    let [outer, inner] = [12_000, 200].map(|count| "10.20.30.0/24,".repeat(count));
+    let list = |[first, last]: [&str; 2]| format!("{outer}{first},{inner}{last},{outer}");
     let (old, new) = (list(["alpha", "beta"]), format!("new line\n{}", list(["gamma", "delta"])));
     let masked = mask(&reader, &allowed).diff([Some(&entry("a", &old)), Some(&entry("a", &new))]);
     let text = lines(&masked).join("\n");
