@@ -4,8 +4,9 @@
 //!
 //! Invariant: a clean path is never redirected, so there are no redirect loops.
 
+use super::page;
 use http::header::LOCATION;
-use http::{HeaderValue, Request, Response, StatusCode, Uri};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use tonic::body::Body;
 
 /// The redirect for a request, unless its path is clean.
@@ -15,13 +16,22 @@ pub(super) fn to_clean_path(request: &Request<Body>) -> Option<Response<Body>> {
         return None;
     }
     let clean = clean(path);
-    (clean != path).then(|| redirect_to(request.uri(), &clean))
+    (clean != path).then(|| redirect_to(request.method(), request.uri(), &clean))
 }
 
-fn redirect_to(from: &Uri, clean: &str) -> Response<Body> {
+fn redirect_to(method: &Method, from: &Uri, clean: &str) -> Response<Body> {
     let query = from.query().map(|query| format!("?{query}")).unwrap_or_default();
     let to = format!("{clean}{query}");
-    let mut response = Response::new(Body::empty());
+    let has_text = method == Method::GET;
+    let mut response = if has_text || method == Method::HEAD {
+        let text = to.replace('&', "&amp;").replace('"', "&#34;").replace('\'', "&#39;");
+        let text = text.replace('<', "&lt;").replace('>', "&gt;");
+        let text = format!("<a href=\"{text}\">Temporary Redirect</a>.\n\n");
+        let kind = HeaderValue::from_static("text/html; charset=utf-8");
+        page(kind, if has_text { text } else { String::new() })
+    } else {
+        Response::new(Body::empty())
+    };
     *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
     // A path from a request always fits into a header.
     if let Ok(to) = HeaderValue::from_str(&to) {

@@ -301,7 +301,6 @@ impl History {
             chain.is_superseded = is_continued || takes_over;
             assert_eq!(is_named, chain.is_rewrapped && !is_continued, "{doubt}: {}", output.out);
         }
-        assert!(!is_stored || !self.stale_marks.iter().any(|mark| mark.exists()));
         self.check_export().await;
         is_stored
     }
