@@ -2,8 +2,8 @@
 
 use super::access::CredentialsArgument;
 use super::logging::{self, LogArguments};
+use super::memory::{Keep, return_freed};
 use super::progress::Progress;
-use super::server::{FRAME_PURGE_DELAY_MS, restart_with_purge_delay};
 use crate::cli::document::Document;
 use anyhow::{bail, ensure};
 use clap::Args;
@@ -93,7 +93,7 @@ pub(crate) fn run(
     log: &LogArguments,
     outcome: &Outcome,
 ) -> anyhow::Result<Document> {
-    restart_with_purge_delay(if arguments.once { FRAME_PURGE_DELAY_MS } else { 0 });
+    return_freed(if arguments.once { Keep::Frames } else { Keep::Nothing });
     let mut config = Config::load(&arguments.config)?;
     config.vault.credentials = arguments.credentials.or(config.vault.credentials)?;
     logging::start(log, Some(&config.log));

@@ -54,7 +54,7 @@ pub(crate) fn run(
     log: &LogArguments,
     outcome: &Outcome,
 ) -> anyhow::Result<Document> {
-    super::server::restart_with_purge_delay(super::server::FRAME_PURGE_DELAY_MS);
+    super::memory::return_freed(super::memory::Keep::Frames);
     let mut config = arguments.config()?;
     config.vault.credentials = arguments.credentials.or(config.vault.credentials)?;
     // The default level is meant for a daemon.

@@ -216,7 +216,7 @@ fn caveats(
 }
 
 pub(crate) fn run(arguments: &JoinArguments, outcome: &Outcome) -> anyhow::Result<Ended> {
-    server::keep_returning_memory();
+    super::memory::return_freed(super::memory::Keep::Requests);
     let variables = Variables(server::environment());
     let member = arguments.member(&variables)?;
     let tls = arguments.tls.files(tls_of(&variables, Node::inspect(Path::new("/")).tls()));

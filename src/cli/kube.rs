@@ -59,7 +59,7 @@ pub(crate) enum KubeCommand {
 
 pub(crate) fn run(command: &KubeCommand, outcome: &Outcome) -> Ended {
     if matches!(command, KubeCommand::Deleted(_) | KubeCommand::Undelete(_)) {
-        super::server::restart_with_purge_delay(super::server::FRAME_PURGE_DELAY_MS);
+        super::memory::return_freed(super::memory::Keep::Frames);
     }
     let runtime = match runtime() {
         Ok(runtime) => runtime,

@@ -44,6 +44,7 @@ mod log;
 pub(crate) mod logging;
 mod ls;
 mod member;
+mod memory;
 mod newer;
 mod place;
 mod point;

@@ -79,7 +79,7 @@ pub(crate) struct UndoArguments {
 }
 
 pub(crate) fn run(arguments: &RestoreArguments, outcome: &Outcome) -> anyhow::Result<Document> {
-    super::server::restart_with_purge_delay(super::server::FRAME_PURGE_DELAY_MS);
+    super::memory::return_freed(super::memory::Keep::Frames);
     let node = Node::inspect(Path::new("/"));
     let data_dir = arguments.member.data_dir(&node).map_err(|error| incomplete(&error))?;
     if !arguments.plan_only {

@@ -25,6 +25,6 @@ pub(crate) fn run(arguments: &RunArguments, log: &LogArguments) -> anyhow::Resul
     logging::start(log, Some(&config.log));
     let variables = Variables(server::environment());
     let settings = Settings::new(config, access::connect(), &arguments.server_flags, &variables)?;
-    server::keep_returning_memory();
+    super::memory::return_freed(super::memory::Keep::Requests);
     holdfast_appliance::run(settings)
 }

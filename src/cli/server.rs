@@ -1,27 +1,15 @@
 //! `holdfast server …`, also when called as `etcd`. Its flags are in Go's style, so clap does not
 //! parse them.
 
+use super::memory::{Keep, return_freed};
 use holdfast_server::engine::EngineBoot;
 use std::ffi::{CString, OsString};
-use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::Command;
-use std::time::Duration;
 
 /// Called by this name, the program is the server.
 const NAME: &str = "etcd";
 /// The command that starts the server.
 const COMMAND: &str = "server";
-
-/// Milliseconds that the allocator keeps free pages, one second by default. It reads the variable
-/// before `main` begins.
-const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
-/// Long enough to use the buffers of frames again. A whole second of them doubles the peak.
-pub(super) const FRAME_PURGE_DELAY_MS: u32 = 25;
-/// How often the allocator is made to look for pages that it has kept long enough.
-const PURGE_INTERVAL: Duration = Duration::from_millis(500);
-/// A block of this size has pages of its own, which are freed with it.
-const LARGE_BLOCK_BYTES: usize = 1 << 20;
 
 /// The program's name and the server's arguments, if the command line starts the server.
 fn server_arguments(arguments: &[String]) -> Option<Vec<String>> {
@@ -38,41 +26,6 @@ pub(crate) fn run_if_requested() -> Option<u8> {
     let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
     let arguments: Vec<String> = std::env::args_os().map(text).collect();
     server_arguments(&arguments).map(|own| start(&own))
-}
-
-/// Executes this program again in the same process with the same arguments and [`PURGE_DELAY`] set.
-/// Returns if the variable is set already or the program cannot be executed. See
-/// docs/internals/decisions/0006-freed-memory-goes-back.md.
-pub(super) fn restart_with_purge_delay(ms: u32) {
-    let mut arguments = std::env::args_os();
-    let (None, Some(own_name), Ok(program)) =
-        (std::env::var_os(PURGE_DELAY), arguments.next(), std::env::current_exe())
-    else {
-        return;
-    };
-    // Started as `ld-linux.so holdfast`, as from a mount with noexec.
-    if program.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"ld-")) {
-        return;
-    }
-    let arguments: Vec<OsString> = arguments.collect();
-    // `exec` returns only if it fails. Then the program runs without the setting.
-    let _ = Command::new(program)
-        .arg0(own_name)
-        .args(arguments)
-        .env(PURGE_DELAY, ms.to_string())
-        .exec();
-}
-
-/// Lets an idle server return the memory that a load needed. The allocator returns old pages only
-/// when it frees others, so a thread frees some from time to time. See
-/// docs/internals/decisions/0006-freed-memory-goes-back.md.
-pub(super) fn keep_returning_memory() {
-    let free_some = || loop {
-        std::thread::sleep(PURGE_INTERVAL);
-        drop(std::hint::black_box(Vec::<u8>::with_capacity(LARGE_BLOCK_BYTES)));
-    };
-    // Without the thread the server only keeps more memory.
-    let _ = std::thread::Builder::new().name("memory".to_owned()).spawn(free_some);
 }
 
 /// Names the process after the first argument, also if that is a link to this program.
@@ -93,7 +46,7 @@ pub(crate) fn run(arguments: &[String]) -> u8 {
 
 fn start(own: &[String]) -> u8 {
     set_process_name();
-    keep_returning_memory();
+    return_freed(Keep::Requests);
     holdfast_server::run::run(own, &environment(), Box::new(EngineBoot))
 }
 
