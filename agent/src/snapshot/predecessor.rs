@@ -38,13 +38,17 @@ impl Round<'_> {
 
     async fn answering_member(&self, facts: &Facts, taken: &MemberSnapshot) -> Option<String> {
         let members = Roster::ask(taken.client.any(), false).await.map(|it| it.members);
-        let mut own = Vec::from_iter(members.into_iter().flatten().flat_map(|it| it.client_urls));
+        let members = members.unwrap_or_default();
+        let is_replacement = leader::has_recorded_address(&members, &facts.members);
+        let mut own = Vec::from_iter(members.into_iter().flat_map(|it| it.client_urls));
         own.extend(self.config.etcd.endpoints.iter().cloned());
         let tls = client_config(&self.config.etcd).ok().and_then(|client| client.tls);
         let found = leader::occupied(&facts.members, &own, tls.as_ref()).await;
         let is_predecessor = |occupant: &Occupant| match occupant {
             Occupant::Cluster(Some(id)) => *id == facts.etcd_cluster_id,
-            Occupant::Cluster(None) | Occupant::Closed => true,
+            Occupant::Cluster(None) => true,
+            // Beside a recovered node, that is a new installation which has yet to join.
+            Occupant::Closed => !is_replacement,
         };
         let member = found.into_iter().find(|found| is_predecessor(&found.occupant))?;
         let (name, url) = (member.name.escape_debug(), member.url.escape_debug());
