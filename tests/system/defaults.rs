@@ -3,10 +3,12 @@
 use crate::daemon::logged::{active, printed, put, reconfigure, write};
 use crate::daemon::running::{DEFAULTS, cluster, configure};
 use crate::first_backup::{FROM, TO, User};
+use holdfast_api::client::probe;
 use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
-use holdfast_tests::etcd::{Cluster, Etcd, Options};
+use holdfast_tests::etcd::{Cluster, Etcd, Options, client_config};
 use holdfast_tests::pki::Pki;
+use holdfast_tests::site::{Login, Site};
 use holdfast_tests::workload::eventually;
 use std::fs;
 use std::sync::Arc;
@@ -165,6 +167,43 @@ async fn a_copy_needs_take_over_while_the_cluster_of_a_cron_job_shows_life() {
             other.expect(&format!("{backup} --take-over"), 0, "");
         }
         other.expect(&backup, 0, "");
+    }
+}
+
+/// The vault's cluster had the CA 0. A node is rebuilt, and a server at the address of the old
+/// member refuses its certificate.
+#[tokio::test]
+async fn only_a_server_of_another_ca_beside_a_node_with_the_stored_one_is_a_new_installation() {
+    let pkis = [(); 3].map(|()| Arc::new(Pki::new()));
+    for (own, shown, is_refused) in [(1, 0, true), (0, 0, true), (1, 2, true), (0, 2, false)] {
+        let options = Options::new(any_etcd());
+        let (mut old, site) = (Etcd::start_with(options.with_tls(&pkis[0])).await, Site::on_disk());
+        write(&old.client(), [put("owner", "production", 0)]).await;
+        site.configure_agent(&old, Login { pki: Some(&pkis[0]), ..Login::default() });
+        configure(&site, &format!("controlPlane:\n  paths: [{}]\n", pkis[0].ca().display()), "");
+        site.init().await;
+        site.back_up().await;
+        old.kill().await;
+        let data_dir =
+            site.restore("rebuilt", "3.6", &["--peer-url", "https://127.0.0.1:2380"]).await;
+
+        let pair = pkis[shown].server();
+        old.flags().extend([
+            format!("--cert-file={}", pair.cert.display()),
+            format!("--key-file={}", pair.key.display()),
+            format!("--trusted-ca-file={}", pkis[2].ca().display()),
+        ]);
+        old.spawn();
+        let login = client_config(vec![old.endpoint()], Some(&pkis[2]));
+        eventually(async || probe::certificates(&login, &old.endpoint()).await).await;
+
+        let options = Options::new(any_etcd()).with_data_dir(&data_dir).with_tls(&pkis[own]);
+        let (rebuilt, node) = (Etcd::start_with(options).await, site.neighbour());
+        node.configure_agent(&rebuilt, Login { pki: Some(&pkis[own]), ..Login::default() });
+        let config = node.path("agent.yaml").display().to_string();
+        let ran = node.run(&["backup", "--config", &config]).await;
+        let found = (ran.code, ran.err.contains("answers at"));
+        assert_eq!(found, (i32::from(is_refused), is_refused), "{own} {shown}\n{}", ran.err);
     }
 }
 

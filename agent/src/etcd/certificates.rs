@@ -1,4 +1,4 @@
-//! Reads for how long certificates are valid.
+//! Reads for how long certificates are valid, and who has issued them.
 
 use holdfast_api::client::Pem as PemSource;
 use std::path::Path;
@@ -51,11 +51,17 @@ impl Link {
     /// All certificates in a PEM file, which may hold a private key too.
     pub(crate) fn of_file(path: &Path) -> Result<Vec<Link>, String> {
         let content = PemSource::File(path.to_owned()).read().map_err(|error| error.to_string())?;
-        let blocks = Pem::iter_from_buffer(&content).filter_map(Result::ok);
-        Ok(blocks.filter_map(|block| Link::of_der(&Zeroizing::new(block.contents))).collect())
+        Ok(Link::of_pem(&content))
     }
 
-    fn has_issued(&self, other: &Link) -> bool {
+    /// All certificates in a file's content, which may be anything.
+    pub(crate) fn of_pem(content: &[u8]) -> Vec<Link> {
+        let blocks = Pem::iter_from_buffer(content).filter_map(Result::ok);
+        blocks.filter_map(|block| Link::of_der(&Zeroizing::new(block.contents))).collect()
+    }
+
+    /// Whether it names this authority as its issuer. No signature is checked.
+    pub(crate) fn has_issued(&self, other: &Link) -> bool {
         let (Name(own, own_key), Name(named, named_key)) = (&self.subject, &other.issuer);
         own == named && own_key.as_ref().zip(named_key.as_ref()).is_none_or(|(a, b)| a == b)
     }

@@ -3,12 +3,15 @@
 
 use super::take::MemberSnapshot;
 use super::{Round, RoundError};
+use crate::etcd::certificates::Link;
 use crate::etcd::survey::client_config;
-use holdfast_api::client::Roster;
-use holdfast_restore::recover::leader::{self, Occupant};
+use holdfast_api::client::{ClientConfig, Roster, probe};
+use holdfast_restore::control_plane::coverage::StoredNodes;
+use holdfast_restore::recover::leader::{self, Occupant, Occupied};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
 use holdfast_vault::proto::{CatalogueEntry, Facts};
+use tokio::time::timeout;
 
 impl Round<'_> {
     /// A sign of life of the cluster that has stored the vault's newest snapshot, if that is
@@ -31,29 +34,53 @@ impl Round<'_> {
         let newest = newest.filter(|newest| own.is_none_or(|own| own.number != newest.number));
         let moment = taken.restored().and_then(|restored| restored.moment);
         match newest.zip(moment).and_then(stored_since) {
-            None => Ok(self.answering_member(&facts, taken).await),
+            None => Ok(self.answering_member(vault, &facts, taken).await),
             sign => Ok(sign),
         }
     }
 
-    async fn answering_member(&self, facts: &Facts, taken: &MemberSnapshot) -> Option<String> {
+    async fn answering_member(
+        &self,
+        vault: &Vault,
+        facts: &Facts,
+        taken: &MemberSnapshot,
+    ) -> Option<String> {
         let members = Roster::ask(taken.client.any(), false).await.map(|it| it.members);
-        let members = members.unwrap_or_default();
-        let is_replacement = leader::has_recorded_address(&members, &facts.members);
-        let mut own = Vec::from_iter(members.into_iter().flat_map(|it| it.client_urls));
+        let mut own = Vec::from_iter(members.into_iter().flatten().flat_map(|it| it.client_urls));
         own.extend(self.config.etcd.endpoints.iter().cloned());
-        let tls = client_config(&self.config.etcd).ok().and_then(|client| client.tls);
-        let found = leader::occupied(&facts.members, &own, tls.as_ref()).await;
-        let is_predecessor = |occupant: &Occupant| match occupant {
-            Occupant::Cluster(Some(id)) => *id == facts.etcd_cluster_id,
-            Occupant::Cluster(None) => true,
-            // Beside a recovered node, that is a new installation which has yet to join.
-            Occupant::Closed => !is_replacement,
-        };
-        let member = found.into_iter().find(|found| is_predecessor(&found.occupant))?;
-        let (name, url) = (member.name.escape_debug(), member.url.escape_debug());
-        Some(format!("its member {name} answers at {url}"))
+        let login = client_config(&self.config.etcd).ok()?;
+        for Occupied { name, url, occupant } in
+            leader::occupied(&facts.members, &own, login.tls.as_ref()).await
+        {
+            let is_predecessor = match occupant {
+                Occupant::Cluster(id) => id.is_none_or(|id| id == facts.etcd_cluster_id),
+                Occupant::Closed => {
+                    !is_new_installation(vault, &login, &taken.choice.endpoint, &url).await
+                }
+            };
+            if is_predecessor {
+                let (name, url) = (name.escape_debug(), url.escape_debug());
+                return Some(format!("its member {name} answers at {url}"));
+            }
+        }
+        None
     }
+}
+
+/// Whether the server at `url`, which refuses this node's certificate, is a new installation that
+/// has yet to join. Two things must show that: a CA among the nodes' files in the vault has issued
+/// the certificate of this node's member at `own`, and none has issued that of the server.
+async fn is_new_installation(vault: &Vault, login: &ClientConfig, own: &str, url: &str) -> bool {
+    let Ok(stored) = StoredNodes::usable(vault.chain()).await else { return false };
+    let files = stored.current.iter().flat_map(|node| &node.files);
+    let authorities = Vec::from_iter(files.flat_map(|file| Link::of_pem(&file.content)));
+    let has_stored_issuer = async |url| {
+        let shown = timeout(login.connect_timeout, probe::certificates(login, url)).await;
+        let chain = Vec::from_iter(shown.ok()?.ok()?.iter().filter_map(|der| Link::of_der(der)));
+        let is_issued = |link| authorities.iter().any(|authority| authority.has_issued(link));
+        (!chain.is_empty()).then(|| chain.iter().any(is_issued))
+    };
+    has_stored_issuer(own).await == Some(true) && has_stored_issuer(url).await == Some(false)
 }
 
 /// The restore may have read a replica that lagged, and its machine's clock may have been wrong. So

@@ -10,7 +10,6 @@ use tonic::metadata::MetadataValue;
 
 use super::probe::{MOST_MEMBERS, connect, connection, host_and_port};
 use crate::member::plan::PlannedMember;
-use crate::node::start::is_loopback;
 
 /// The most client URLs of one member that are asked.
 const MOST_URLS: usize = 8;
@@ -52,15 +51,6 @@ pub async fn occupied(members: &[Recorded], own: &[String], tls: Option<&Tls>) -
     };
     let asked = urls.filter(|(_, url)| !is_own(url)).map(ask);
     join_all(asked).await.into_iter().flatten().collect()
-}
-
-/// Whether one of the `own` members has the peer address of a recorded one. Every machine has the
-/// loopback addresses, so they do not count.
-pub fn has_recorded_address(own: &[Member], recorded: &[Recorded]) -> bool {
-    let urls = own.iter().flat_map(|member| &member.peer_urls).filter(|url| !is_loopback(url));
-    let own = Vec::from_iter(urls.filter_map(|url| host_and_port(url)));
-    let recorded = recorded.iter().flat_map(|member| &member.peer_urls);
-    recorded.filter_map(|url| host_and_port(url)).any(|address| own.contains(&address))
 }
 
 /// Any member of its cluster may answer there.
@@ -117,24 +107,4 @@ pub async fn second_cluster(
          all members first. For a copy, give another --name, --peer-url and --client-url"
     );
     Some(Caveat::new(kind, text))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_same_peer_address_on_a_network_counts() {
-        for (own, recorded, counts) in [
-            ("https://10.0.0.1:2380", "http://10.0.0.1:2380", true),
-            ("https://10.0.0.2:2380", "https://10.0.0.1:2380", false),
-            ("https://10.0.0.1:12380", "https://10.0.0.1:2380", false),
-            ("http://localhost:2380", "http://localhost:2380", false),
-            ("http://127.0.0.1:2380", "http://127.0.0.1:2380", false),
-        ] {
-            let member = Member { peer_urls: vec![own.to_owned()], ..Member::default() };
-            let old = Recorded { peer_urls: vec![recorded.to_owned()], ..Recorded::default() };
-            assert_eq!(has_recorded_address(&[member], &[old]), counts, "{own} {recorded}");
-        }
-    }
 }
