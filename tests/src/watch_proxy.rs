@@ -1,4 +1,5 @@
-//! A gRPC proxy in front of etcd that changes the events of watches, as etcd's known bugs did.
+//! A gRPC proxy in front of etcd. It changes the events of watches, as etcd's known bugs did, or
+//! delays the answers to one method, as an overloaded etcd does.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use holdfast_api::etcdserverpb::WatchResponse;
@@ -8,11 +9,16 @@ use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 
 type Change = Arc<dyn Fn(&mut Vec<Event>) + Send + Sync>;
 
-/// Starts a proxy that ends with the test's runtime, and gives its endpoint.
+/// The end of a method's path, and the time for which its answers are held back.
+type Delay = Option<(&'static str, watch::Receiver<Duration>)>;
+
+/// Starts a proxy that changes events. It ends with the test's runtime, and gives its endpoint.
 ///
 /// # Panics
 /// There is no free port.
@@ -20,13 +26,26 @@ pub async fn start(
     target: &str,
     change: impl Fn(&mut Vec<Event>) + Send + Sync + 'static,
 ) -> String {
+    listen(target, Arc::new(change), None).await
+}
+
+/// Starts a proxy that can hold back each answer to `method`. Gives its endpoint, and the setting
+/// of that delay, which begins at zero.
+///
+/// # Panics
+/// There is no free port.
+pub async fn delaying(target: &str, method: &'static str) -> (String, watch::Sender<Duration>) {
+    let (setting, delay) = watch::channel(Duration::ZERO);
+    (listen(target, Arc::new(|_| ()), Some((method, delay))).await, setting)
+}
+
+async fn listen(target: &str, change: Change, delay: Delay) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let endpoint = format!("http://{}", listener.local_addr().expect("its address"));
-    let (target, change): (_, Change) =
-        (target.trim_start_matches("http://").to_owned(), Arc::new(change));
+    let target = target.trim_start_matches("http://").to_owned();
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            tokio::spawn(serve(client, target.clone(), change.clone()));
+            tokio::spawn(serve(client, target.clone(), change.clone(), delay.clone()));
         }
     });
     endpoint
@@ -36,6 +55,7 @@ async fn serve(
     client: TcpStream,
     target: String,
     change: Change,
+    delay: Delay,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let server = TcpStream::connect(target).await?;
     server.set_nodelay(true).and(client.set_nodelay(true))?;
@@ -44,6 +64,8 @@ async fn serve(
     tokio::spawn(connection);
     let forward = move |request: http::Request<Incoming>| {
         let change = request.uri().path().ends_with("/Watch").then(|| change.clone());
+        let delay = delay.as_ref().filter(|(method, _)| request.uri().path().ends_with(method));
+        let delay = delay.map(|(_, delay)| *delay.borrow());
         let (answer, mut pending) = (sender.clone().send_request(request), BytesMut::new());
         let mut pass = move |data: Bytes| match &change {
             Some(change) => {
@@ -53,6 +75,9 @@ async fn serve(
             None => data,
         };
         async move {
+            if let Some(delay) = delay {
+                tokio::time::sleep(delay).await;
+            }
             answer.await.map(|answer| {
                 answer.map(|body| body.map_frame(move |frame| frame.map_data(&mut pass)))
             })

@@ -28,8 +28,6 @@ use writes::{Acknowledged, Writers};
 const FAULTS: Faults = Faults { failing: 25, corrupting: 1, late: 10, away: false, once: None };
 /// The time between two faults of agents or etcd. They drift against the rounds.
 const STEP: Duration = Duration::from_secs(17);
-/// What the log has for a lease about which a killed or overloaded etcd gave no answer.
-const UNANSWERED_TTL: i64 = 3600;
 
 fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().unwrap())
@@ -112,8 +110,7 @@ async fn soak(version: &str) {
         .map(|_| 3 + random.below(last.unsigned_abs() - 2).cast_signed());
     let states = acknowledged.states(&revisions.collect());
     for state in &states {
-        let revision = ["--revision", &state.contents.revision.to_string()];
-        state.assert_restored_with(&site, &revision, Some(UNANSWERED_TTL)).await;
+        state.assert_restored_by_revision(&site).await;
     }
     println!("{version}: {} restores equal the acknowledged writes", states.len());
 }

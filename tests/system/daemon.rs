@@ -42,6 +42,7 @@ pub(crate) mod running;
 mod secured;
 mod shared_status;
 mod shortfalls;
+mod slow_leases;
 mod store;
 mod succession;
 mod trust;

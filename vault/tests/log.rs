@@ -219,7 +219,7 @@ async fn a_fault_or_a_handover_at_any_call_loses_nothing_acknowledged() {
 #[tokio::test]
 async fn a_list_of_leases_ends_only_those_that_were_granted_before_it() {
     let (mut vault, etcd) = started(&memory(), 5).await;
-    let lease = |id, revision| LogLease { id, revision, ttl_seconds: 60, remaining_seconds: 0 };
+    let lease = |id, revision| LogLease { id, revision, ttl_seconds: 60, ..LogLease::default() };
     let lease_list =
         Some(LeaseList { from_revision: 7, to_revision: 9, leases: vec![lease(4, 0)] });
     let message = LogObject {
@@ -234,6 +234,31 @@ async fn a_list_of_leases_ends_only_those_that_were_granted_before_it() {
     {
         let (tail, _) = follow(&vault, Until::Revision(revision)).await;
         assert_eq!((tail.has_all_leases, tail.leases.into_keys().collect()), (all, ids));
+    }
+}
+
+#[tokio::test]
+async fn an_unanswered_lease_gets_the_ttl_that_any_other_object_knows() {
+    let (mut vault, etcd) = started(&memory(), 5).await;
+    let told = |id, revision| LogLease { id, revision, ttl_seconds: id, ..LogLease::default() };
+    let unanswered =
+        |id, revision| LogLease { ttl_seconds: 3600, is_unanswered: true, ..told(id, revision) };
+    let list = |from_revision, leases| Some(LeaseList { from_revision, to_revision: 9, leases });
+    let mut writer = begin(&mut vault, 5).await.unwrap();
+    for (through, used_leases, lease_list) in [
+        (6, vec![told(1, 6)], None),
+        (7, Vec::from_iter((1..=4).map(|id| unanswered(id, 7))), None),
+        // This list began before the leases were named, so it ends none.
+        (9, vec![told(2, 8), unanswered(3, 8)], list(6, vec![told(1, 0)])),
+        (10, vec![unanswered(5, 10)], list(9, vec![told(3, 0)])),
+    ] {
+        let message = LogObject { used_leases, lease_list, ..LogObject::default() };
+        append_with(&vault, &mut writer, &etcd, through, message).await.unwrap();
+    }
+    for (revision, ttls, open) in [(7, vec![1, 2, 3], 0), (10, vec![3, 3600], 1)] {
+        let (tail, _) = follow(&vault, Until::Revision(revision)).await;
+        let found = Vec::from_iter(tail.leases.values().map(|lease| lease.ttl_seconds));
+        assert_eq!((found, tail.unanswered_leases().count()), (ttls, open), "at {revision}");
     }
 }
 

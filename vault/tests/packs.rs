@@ -187,7 +187,7 @@ async fn readers_see_the_same_log_before_and_after_packing() {
                     id: after % 4,
                     revision: through,
                     ttl_seconds: after,
-                    remaining_seconds: 0,
+                    ..LogLease::default()
                 };
                 let list =
                     LeaseList { from_revision: after, to_revision: through, leases: vec![lease] };

@@ -30,7 +30,8 @@ async fn ask(member: &Member, id: i64) -> Result<LogLease, ClientError> {
     let answer =
         member.lease().lease_time_to_live(LeaseTimeToLiveRequest { id, keys: false }).await;
     let answer = member.check("LeaseTimeToLive", answer)?;
-    Ok(LogLease { id, ttl_seconds: answer.granted_ttl, remaining_seconds: answer.ttl, revision: 0 })
+    let (ttl_seconds, remaining_seconds) = (answer.granted_ttl, answer.ttl);
+    Ok(LogLease { id, ttl_seconds, remaining_seconds, ..LogLease::default() })
 }
 
 /// Lists all leases, and leaves them in `known`. Those that it has already are not asked for.

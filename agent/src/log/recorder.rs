@@ -18,8 +18,8 @@ use tokio::time::Instant;
 
 /// An object with this many bytes of records is sealed early.
 const OBJECT_BYTES: u64 = 4 << 20;
-/// Stands in for the TTL of a lease about which etcd gave no answer. Its client may live, and must
-/// get the time to renew it after a restore.
+/// Stands in for the TTL of a lease about which etcd gave no answer in time. A restore uses it only
+/// if nothing else in the vault knows the lease, whose client may live and must get time to renew it.
 const UNANSWERED_TTL_SECONDS: i64 = 3600;
 
 /// Above this number, leases are asked for again instead of being remembered.
@@ -47,6 +47,10 @@ pub(super) struct Recorder<'a> {
 
     /// A list that waits until the watch has reached its revision.
     lease_list: Option<LeaseList>,
+    /// The leases of the last list, which need not be stored again.
+    listed_leases: Option<Vec<LogLease>>,
+    /// The last revision that was sealed with an unanswered lease, until a later list answers for it.
+    unanswered_through: Option<i64>,
     sensitive_prefixes: Vec<Vec<u8>>,
     deletions: Option<Watch>,
 }
@@ -91,6 +95,8 @@ impl<'a> Recorder<'a> {
             last_time_ms: 0,
 
             lease_list: None,
+            listed_leases: None,
+            unanswered_through: None,
             sensitive_prefixes: log.context.config.vault.sensitive_prefixes(),
             deletions: many.map(|many| Watch::new(many as usize)),
         }
@@ -159,8 +165,15 @@ impl<'a> Recorder<'a> {
         self.object.late_through = self.object.late_through.max(revision);
     }
 
-    /// Takes a list of leases that differs from the one before.
+    /// Takes a list of all leases. It is stored if it has changed, or answers for a lease whose TTL
+    /// the log lacks. The first list of an epoch does that for the epoch before.
     pub(super) fn add_leases(&mut self, mut list: LeaseList) {
+        if self.unanswered_through.take_if(|through| *through <= list.from_revision).is_some() {
+            self.unsealed_since.get_or_insert_with(Instant::now);
+        } else if self.listed_leases.as_ref() == Some(&list.leases) {
+            return;
+        }
+        self.listed_leases = Some(list.leases.clone());
         // The list does not see that an id was granted again; a write with it does.
         for listed in &mut list.leases {
             let is_newer =
@@ -192,13 +205,20 @@ impl<'a> Recorder<'a> {
         let (through, Log { context, access, spool, .. }) = (self.through(), self.log);
         self.object.served_revision = self.object.served_revision.max(through);
         let known = |(id, revision): (&i64, &i64)| {
-            let unanswered =
-                LogLease { id: *id, ttl_seconds: UNANSWERED_TTL_SECONDS, ..LogLease::default() };
+            let unanswered = LogLease {
+                id: *id,
+                ttl_seconds: UNANSWERED_TTL_SECONDS,
+                is_unanswered: true,
+                ..LogLease::default()
+            };
             let lease = self.leases.get(id).copied().unwrap_or(unanswered);
             (lease.ttl_seconds > 0).then_some(LogLease { revision: *revision, ..lease })
         };
         let used_leases =
-            self.used_leases.iter().chain(&self.reused_leases).filter_map(known).collect();
+            Vec::from_iter(self.used_leases.iter().chain(&self.reused_leases).filter_map(known));
+        if used_leases.iter().any(|lease| lease.is_unanswered) {
+            self.unanswered_through = Some(through);
+        }
         let lease_list = self.lease_list.take_if(|list| list.to_revision <= through);
         let message = LogObject {
             used_leases,

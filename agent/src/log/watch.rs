@@ -397,19 +397,15 @@ fn marks(
     })
 }
 
-/// The list of all leases whenever it has changed. A long list is asked for less often.
+/// The list of all leases, again and again. A long list is asked for less often.
 fn lease_lists(member: &Member, every: Duration) -> impl Stream<Item = LeaseList> {
-    stream::unfold(
-        (leases::KnownLeases::new(), Vec::new()),
-        move |(mut known, before)| async move {
-            loop {
-                tokio::time::sleep(every.max(Duration::from_millis(5 * known.len() as u64))).await;
-                match without_pauses(leases::list(member, &mut known)).await {
-                    Ok(list) if list.leases == before => {}
-                    Ok(list) => return Some((list.clone(), (known, list.leases))),
-                    Err(error) => tracing::debug!(%error, "Cannot list the leases."),
-                }
+    stream::unfold(leases::KnownLeases::new(), move |mut known| async move {
+        loop {
+            tokio::time::sleep(every.max(Duration::from_millis(5 * known.len() as u64))).await;
+            match without_pauses(leases::list(member, &mut known)).await {
+                Ok(list) => return Some((list, known)),
+                Err(error) => tracing::debug!(%error, "Cannot list the leases."),
             }
-        },
-    )
+        }
+    })
 }

@@ -5,6 +5,7 @@
 //! than the vault holds, a caveat says so.
 
 mod deletion;
+mod leases;
 mod time;
 
 use holdfast_policies::outcome::{Caveat, Kind, Noted};
@@ -345,7 +346,9 @@ impl<'a> Points<'a> {
     }
 
     async fn tail(&self, base: &CatalogueEntry, until: Until) -> Result<LogTail, SnapshotError> {
-        LogTail::find(&self.restorable.log, self.chain, base, until).await
+        let mut tail = LogTail::find(&self.restorable.log, self.chain, base, until).await?;
+        leases::answer_from_snapshots(&mut tail, self.chain, base).await;
+        Ok(tail)
     }
 
     /// Adds the log to a broken snapshot. That restores nothing, but single keys can still be read.
@@ -434,6 +437,7 @@ impl Selected {
             "the log adds {}; users, roles and the counts above are those of revision {after}",
             text::count(through - after, "revision")
         ));
+        self.notes.extend(leases::note(&tail));
         Selected { log: Some(tail), is_after_snapshot: true, ..self }
     }
 }

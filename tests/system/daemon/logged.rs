@@ -122,23 +122,10 @@ impl State {
 
     /// Restores with these options, starts upstream's etcd on it, and compares.
     pub(crate) async fn assert_restored(&self, site: &Site, options: &[&str]) {
-        self.assert_restored_with(site, options, None).await;
-    }
-
-    /// The same, but any lease may have the TTL `stand_in` instead of its own.
-    pub(crate) async fn assert_restored_with(
-        &self,
-        site: &Site,
-        options: &[&str],
-        stand_in: Option<i64>,
-    ) {
         let data_dir =
             site.restore("restored", "3.6", &[&["--bump", "none"], options].concat()).await;
         let mut etcd = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data_dir)).await;
-        let mut found = State::of(&etcd).await;
-        for (id, ttl) in found.leases.iter_mut().filter(|(_, ttl)| Some(**ttl) == stand_in) {
-            *ttl = self.leases.get(id).copied().unwrap_or(*ttl);
-        }
+        let found = State::of(&etcd).await;
         assert_eq!(self.contents.differences(&found.contents), [""; 0], "{options:?}");
         assert_eq!(
             (found.contents.revision, &found.leases),

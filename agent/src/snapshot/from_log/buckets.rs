@@ -51,9 +51,14 @@ impl OtherBuckets {
         let bucket = self.small.create(LEASE);
         bucket.clear();
         let later = used.values().filter(|lease| lease.revision > self.leases.from_revision);
-        for LogLease { id, ttl_seconds, .. } in self.leases.leases.iter().chain(later).copied() {
-            let lease = Lease { id, ttl_seconds, remaining_ttl_seconds: 0 };
-            bucket.insert(Lease::bucket_key(id).to_vec(), lease.to_bytes());
+        for logged in self.leases.leases.iter().chain(later) {
+            let LogLease { id, ttl_seconds, is_unanswered, .. } = *logged;
+            let key = Lease::bucket_key(id).to_vec();
+            if !is_unanswered {
+                bucket.insert(key, Lease { id, ttl_seconds, remaining_ttl_seconds: 0 }.to_bytes());
+            } else if !bucket.contains_key(&key) {
+                return Err(AuditError::Unfit("the log lacks the TTL of a new lease"));
+            }
         }
         facts.lease_count = bucket.len() as u64;
         self.small.put(META, CONSISTENT_INDEX, facts.raft_index.to_be_bytes());

@@ -355,7 +355,7 @@ impl<'a> KeyHistory<'a> {
             let lease = log.message.used_leases.iter().find(|lease| lease.id == change.entry.lease);
             self.changes.push(KeyChange {
                 time_ms: Some(time_ms),
-                lease: lease.copied(),
+                lease: lease.copied().filter(|lease| !lease.is_unanswered),
                 ..change
             });
         }

@@ -11,6 +11,10 @@ use crate::format::{OwnedRecord, Record};
 use crate::proto::{CatalogueEntry, LogLease, LogObject};
 use std::collections::BTreeMap;
 
+/// The most objects after a tail's end that are searched for the TTLs that it lacks. The writer
+/// stores a list of leases as soon as etcd answers again.
+const MOST_ANSWERING_OBJECTS: usize = 1_000;
+
 /// Where a tail should end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Until {
@@ -47,7 +51,7 @@ pub struct LogTail {
     pub record_bytes: u64,
     /// The bytes of its objects as stored.
     pub stored_bytes: u64,
-    /// Leases at its end, by id.
+    /// Leases at its end, by id. One is unanswered only if the later log does not know it either.
     pub leases: BTreeMap<i64, LogLease>,
     /// Whether those are all leases; otherwise the snapshot's exist too.
     pub has_all_leases: bool,
@@ -121,6 +125,10 @@ impl LogTail {
             self.record_bytes += share(log.message.record_bytes);
             self.stored_bytes += log.size_bytes();
             self.add_leases(&log.message);
+            self.answer_leases(&log.message);
+        }
+        if self.continues || until == Until::Revision(self.through) {
+            self.read_answers(cursor).await?;
         }
         self.doubt = timeline.doubt;
         if self.doubt.is_none() && moment_ms < i64::MAX {
@@ -128,6 +136,26 @@ impl LogTail {
             self.doubt = newest.and_then(|last| last.message.clock_step?.doubt(moment_ms));
         }
         Ok(())
+    }
+
+    /// Reads on beyond the tail's end until each lease has its TTL. Damage there fails no restore.
+    async fn read_answers(&mut self, mut cursor: LogCursor) -> Result<(), ChainError> {
+        for _ in 0..MOST_ANSWERING_OBJECTS {
+            if self.unanswered_leases().next().is_none() {
+                break;
+            }
+            match cursor.next(false).await {
+                Ok(Some((log, _))) => self.answer_leases(&log.message),
+                Err(error) if !error.is_lost_or_unavailable() => return Err(error),
+                Ok(None) | Err(_) => break,
+            }
+        }
+        Ok(())
+    }
+
+    /// The leases at its end whose TTL is a stand-in.
+    pub fn unanswered_leases(&self) -> impl Iterator<Item = &LogLease> {
+        self.leases.values().filter(|lease| lease.is_unanswered)
     }
 
     /// The log that it is part of.
@@ -172,7 +200,10 @@ impl LogTail {
     /// first one. In that case a later record names it, or no key needs it.
     fn add_leases(&mut self, object: &LogObject) {
         let used = object.used_leases.iter().filter(|lease| lease.revision <= self.through);
-        self.leases.extend(used.map(|lease| (lease.id, *lease)));
+        for used in used {
+            let known = self.leases.get(&used.id).filter(|_| used.is_unanswered).unwrap_or(used);
+            self.leases.insert(used.id, LogLease { revision: used.revision, ..*known });
+        }
         if let Some(list) = &object.lease_list
             && self.after < list.from_revision
             && list.to_revision <= self.through
@@ -182,6 +213,24 @@ impl LogTail {
                 self.leases.entry(lease.id).or_insert(*lease);
             }
             self.has_all_leases = true;
+        }
+    }
+
+    /// Takes the TTLs of unanswered leases from an object, which may lie beyond the tail's end. A
+    /// lease that a later list lacks has ended, and is left out like the others that have.
+    fn answer_leases(&mut self, object: &LogObject) {
+        if self.unanswered_leases().next().is_none() {
+            return;
+        }
+        let list = object.lease_list.as_ref();
+        let told = list.into_iter().flat_map(|list| &list.leases).chain(&object.used_leases);
+        for told in told.filter(|told| !told.is_unanswered) {
+            if let Some(lease) = self.leases.get_mut(&told.id).filter(|own| own.is_unanswered) {
+                *lease = LogLease { revision: lease.revision, ..*told };
+            }
+        }
+        if let Some(list) = list {
+            self.leases.retain(|_, own| !own.is_unanswered || own.revision > list.from_revision);
         }
     }
 }
