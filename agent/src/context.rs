@@ -1,9 +1,10 @@
 //! What the log, the replicas and the jobs all need.
 
-mod keys;
 mod nodes;
+mod owner;
 
 pub(crate) use nodes::{RENEWAL_MS, Tenure};
+pub use owner::VaultOwner;
 
 use crate::config::Config;
 use crate::etcd::failures::FailedMember;
@@ -13,12 +14,11 @@ use crate::report::hooks::HookStatus;
 use crate::report::metrics::Metrics;
 use crate::report::outage::{self, Outage, Part};
 use crate::report::shared::Shared;
-use crate::report::state::{RunHistory, StateError};
-use crate::vaults::{self, ConnectKms, KeyFileDigest, OpenError};
+use crate::report::state::{AgentState, RunHistory, StateError};
+use crate::report::status::{self, Plan};
+use crate::vaults::ConnectKms;
 use holdfast_policies::health::{Check, Observation, Stamp, Subject};
 use holdfast_policies::schedule::Schedule;
-use holdfast_vault::Vault;
-use holdfast_vault::chain::{Chain, Witness};
 use jiff::Timestamp;
 use std::sync::Arc;
 
@@ -35,58 +35,29 @@ pub struct Context {
     pub metrics: Metrics,
     /// The agent's state.
     pub shared: Arc<Shared>,
+    /// The open vault and its keys.
+    pub vault: VaultOwner,
 }
 
 impl Context {
+    /// For a process that has not opened the vault yet.
+    pub fn new(config: Arc<Config>, machine: &str, connect: ConnectKms, state: AgentState) -> Self {
+        let metrics = Metrics::new();
+        metrics.restore(&state);
+        let shared = Arc::new(Shared::new(state, Timestamp::now()));
+        let vault = VaultOwner::new(config.clone(), connect.clone(), shared.clone());
+        Context { config, machine: machine.into(), connect, metrics, shared, vault }
+    }
+
     /// The schedule of rounds on this machine.
     pub fn rounds(&self) -> Schedule {
         self.config.rounds(&self.machine)
-    }
-
-    /// The newest commit that this agent has seen.
-    pub(crate) fn witness(&self) -> Option<Witness> {
-        self.shared.lock().state.witness.clone()
     }
 
     /// The members that differ from the majority.
     pub(crate) fn outvoted(&self) -> Vec<FailedMember> {
         let state = &self.shared.lock().state;
         state.failed_members.iter().filter(|member| member.is_outvoted()).cloned().collect()
-    }
-
-    /// Opens the vault from the store and the key files alone.
-    pub(crate) async fn open_vault(&self) -> Result<Vault, OpenError> {
-        self.reopen_vault(None).await
-    }
-
-    /// The same without reading the commits of a `known` chain again.
-    pub(crate) async fn reopen_vault(&self, known: Option<Chain>) -> Result<Vault, OpenError> {
-        let witness = self.witness();
-        let vault =
-            vaults::open_or_repair(&self.config, &self.connect, witness.as_ref(), known).await?;
-        // The status is written from now on, also before the first round.
-        self.shared.lock().access.get_or_insert_with(|| vault.access().clone());
-        Ok(vault)
-    }
-
-    /// Opens the vault again if the key file is no longer the `known` one. If the new file does not
-    /// open it, the log goes on with the keys in memory, and the store's monitor raises an alarm.
-    pub(crate) async fn open_with_new_keys(&self, known: &mut KeyFileDigest) -> Option<Vault> {
-        let now = KeyFileDigest::of(&self.config.vault);
-        if now == *known {
-            return None;
-        }
-        match self.open_vault().await {
-            Ok(vault) => {
-                tracing::info!("The key file has changed; opened the vault with it.");
-                *known = now;
-                Some(vault)
-            }
-            Err(error) => {
-                tracing::warn!(%error, "The key file has changed, but the keys in memory stay in use.");
-                None
-            }
-        }
     }
 
     /// Replaces the alarms whose causes were looked for by those that were found.
@@ -151,6 +122,18 @@ impl Context {
         let problems = current.health().problems_and_warnings(&self.rounds(), now);
         current.state.note_problems(problems.iter().map(Problem::id), now.as_millisecond());
         current.save(&self.config.state_directory)
+    }
+
+    /// The agent's status for the vault; `None`: that has never opened.
+    pub(crate) fn status(&self, plan: Plan) -> Option<status::Pending> {
+        Some(status::pending(&self.shared, self.vault.access()?, &self.rounds(), plan))
+    }
+
+    /// Writes the status of a process that is about to end.
+    pub(crate) async fn write_last_status(&self, plan: Plan) {
+        if let Some(status) = self.status(plan) {
+            status.write_once().await;
+        }
     }
 
     /// The agent's status as hooks report it.

@@ -33,7 +33,7 @@ use crate::context::Context;
 use crate::etcd::survey::ConnectError;
 use crate::report::outage::Outage;
 use crate::stop::Shutdown;
-use crate::vaults::KeyFileDigest;
+use crate::vaults::OpenError;
 use holdfast_api::client::ClientError;
 use holdfast_vault::access::Access;
 use holdfast_vault::chain::ChainError;
@@ -58,6 +58,8 @@ enum LogError {
     Connect(#[from] ConnectError),
     #[error(transparent)]
     Etcd(#[from] ClientError),
+    #[error(transparent)]
+    Open(#[from] OpenError),
     #[error(transparent)]
     Chain(#[from] ChainError),
     #[error(transparent)]
@@ -98,12 +100,6 @@ struct Log<'a> {
     bundled_epoch: RefCell<Option<LogEpoch>>,
 }
 
-/// The vault, and the key file with which it was opened.
-struct OpenVault {
-    vault: Vault,
-    key_file: KeyFileDigest,
-}
-
 /// Runs until the agent ends. `shared` is the runtime of the agent's other threads.
 pub(crate) async fn run(
     context: &Context,
@@ -112,15 +108,14 @@ pub(crate) async fn run(
     (shutdown, shared): (&Shutdown, Handle),
 ) {
     context.metrics.log.active.set(0);
-    let key_file = KeyFileDigest::of(&context.config.vault);
-    let Some((vault, spool)) = shutdown.unless(open(context, config)).await else { return };
+    let Some((access, spool)) = shutdown.unless(open(context, config)).await else { return };
     let log = Log {
         context,
         link,
         config,
         shutdown,
         shared,
-        access: vault.access().clone(),
+        access,
         renewals: RefCell::default(),
         pace: RefCell::new(pacing::Pace::new(std::time::Instant::now())),
         silent_epoch: Cell::default(),
@@ -129,7 +124,7 @@ pub(crate) async fn run(
         spool: Arc::new(spool),
     };
     tokio::select! {
-        () = log.serve(vault, key_file) => {}
+        () = log.serve() => {}
         () = log.upload() => {}
         () = log.watch_for_rollback() => {}
         () = log.request_rounds() => {}
@@ -181,24 +176,21 @@ fn spool_folder(state_directory: &Path, cluster: ClusterId) -> PathBuf {
     state_directory.join("log").join(cluster.to_string())
 }
 
-async fn open(context: &Context, config: RevisionLogConfig) -> (Vault, LogSpool) {
+async fn open(context: &Context, config: RevisionLogConfig) -> (Arc<Access>, LogSpool) {
     let mut outage = context.outage("cannot begin the revision log");
     loop {
         let opened =
-            context.open_vault().await.map_err(|error| error.to_string()).and_then(|vault| {
+            context.vault.current().await.map_err(|error| error.to_string()).and_then(|vault| {
                 let folder =
                     spool_folder(&context.config.state_directory, vault.access().cluster());
                 let spool = LogSpool::open(&folder, config.spool_limit.bytes());
                 let spool = spool.map_err(|error| format!("{}: {error}", folder.display()))?;
                 let spool = spool.beside(std::env::var_os(RUN_DATA_DIR).as_ref().map(Path::new));
                 spool.drop_foreign(vault.head().log_epochs(), &machine::host());
-                Ok((vault, spool))
+                Ok((vault.access().clone(), spool))
             });
         match opened {
-            Ok((vault, spool)) => {
-                crate::vaults::promote_replica(&vault).await;
-                return (vault, spool);
-            }
+            Ok(opened) => return opened,
             Err(error) => outage.failed(error).await,
         }
     }
@@ -218,21 +210,19 @@ impl Log<'_> {
     }
 
     /// Stands for election and writes the log, again and again.
-    async fn serve(&self, vault: Vault, key_file: KeyFileDigest) {
+    async fn serve(&self) {
         let mut outage = self.context.outage("cannot take over the revision log");
-        let (mut open, mut patience) = (OpenVault { vault, key_file }, Duration::ZERO);
-        while let Some(elected) =
-            self.shutdown.unless(self.campaign(&mut open, patience, &mut outage)).await
-        {
+        let mut patience = Duration::ZERO;
+        while let Some(elected) = self.shutdown.unless(self.campaign(patience, &mut outage)).await {
             let ended = match elected {
-                Ok(lease) => self.term(&mut open, lease, &mut outage).await,
+                Ok(lease) => self.term(lease, &mut outage).await,
                 Err(error) => Err(error),
             };
             self.set_role(Role::Undecided);
             // If the store was away for all, the last writer has gone on in its spool. It notices
             // within its pause between two attempts that the store is back.
             patience = match ended {
-                Err(LogError::Chain(_)) => {
+                Err(LogError::Open(_) | LogError::Chain(_)) => {
                     let max = self.context.config.timings.outage_after;
                     Duration::from_secs(2) + (outage.lasted() / 10).min(max)
                 }
@@ -244,27 +234,15 @@ impl Log<'_> {
         }
     }
 
-    /// `true`: the key file has changed, and the vault was opened with it.
-    async fn renew_keys(&self, open: &mut OpenVault) -> bool {
-        let renewed = self.context.open_with_new_keys(&mut open.key_file).await;
-        renewed.map(|vault| open.vault = vault).is_some()
-    }
-
-    /// `true`: the vault has a snapshot.
-    async fn refresh(&self, open: &mut OpenVault) -> Result<bool, ChainError> {
-        self.renew_keys(open).await;
-        open.vault.refresh().await.map(|()| !open.vault.chain().catalogue().is_empty())
-    }
-
     /// Waits until there is a snapshot to continue, and no other agent does it.
     async fn campaign(
         &self,
-        open: &mut OpenVault,
         patience: Duration,
         outage: &mut Outage<'_>,
     ) -> Result<election::Lease, LogError> {
-        let mut commits = self.link.head.subscribe();
-        while !self.refresh(open).await? {
+        let owner = &self.context.vault;
+        let mut commits = owner.commits();
+        while owner.current().await?.chain().catalogue().is_empty() {
             let _ = tokio::time::timeout(self.context.config.timings.chain_poll, commits.changed())
                 .await;
         }
@@ -284,9 +262,7 @@ impl Log<'_> {
                     outage.failed(UNCHECKED).await;
                     continue;
                 }
-                None if self.refresh(open).await?
-                    && self.is_elected(&lease, &mut open.vault).await? =>
-                {
+                None if self.is_elected(&lease, &mut owner.current().await?).await? => {
                     lease.keep();
                     return Ok(lease);
                 }
@@ -297,11 +273,6 @@ impl Log<'_> {
                 }
             }
             outage.ended();
-            // A takeover then has few commits to read.
-            if commits.has_changed().unwrap_or(false) {
-                commits.mark_unchanged();
-                self.refresh(open).await?;
-            }
             tokio::time::sleep(election::ASK_EVERY).await;
         }
     }

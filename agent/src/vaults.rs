@@ -22,7 +22,7 @@ use crate::config::{Config, Sealing as ConfiguredSealing, Size, VaultConfig};
 
 use holdfast_policies::document;
 use holdfast_vault::access::{AccessError, sha256};
-use holdfast_vault::chain::{Chain, ChainError, Witness};
+use holdfast_vault::chain::{ChainError, Witness};
 use holdfast_vault::format::{ClusterId, ROOT_NAME};
 use holdfast_vault::hidden::{self, Hidden};
 use holdfast_vault::init::{VaultError, VaultOptions};
@@ -97,6 +97,12 @@ pub enum OpenError {
         /// The cluster in the vault.
         found: String,
     },
+}
+
+impl From<ChainError> for OpenError {
+    fn from(error: ChainError) -> OpenError {
+        OpenError::Vault(error.into())
+    }
 }
 
 impl OpenError {
@@ -353,21 +359,10 @@ pub async fn open(
     connect: &ConnectKms,
     witness: Option<&Witness>,
 ) -> Result<Vault, OpenError> {
-    open_knowing(config, connect, witness, None).await
-}
-
-/// Like [`open`]; for `known`, see [`VaultOptions`].
-pub(crate) async fn open_knowing(
-    config: &Config,
-    connect: &ConnectKms,
-    witness: Option<&Witness>,
-    known: Option<Chain>,
-) -> Result<Vault, OpenError> {
     let place = VaultPlace::configured(&config.vault, connect)?;
     let options = VaultOptions {
         agent_policy: config.has_file().then(|| config.agent_policy()),
         inherited: config.inherited,
-        known,
         ..with_witness(place.options(), witness)?
     };
     let address = place.address.to_string();

@@ -103,14 +103,8 @@ async fn served(address: SocketAddr, path: &str) -> String {
 fn worker(site: &Site, url: &str, drill: Arc<FakeDrill>) -> (Worker, Arc<Shared>) {
     let config = Arc::new(site.config(url, DRILL));
     let state = AgentState::load(&config.state_directory).unwrap();
-    let shared = Arc::new(Shared::new(state, Timestamp::now()));
-    let context = Context {
-        config,
-        machine: "cp-1".into(),
-        connect: parts().connect_kms,
-        metrics: Metrics::new(),
-        shared: shared.clone(),
-    };
+    let context = Context::new(config, "cp-1", parts().connect_kms, state);
+    let shared = context.shared.clone();
     (Worker::new(context, drill, Arc::default()), shared)
 }
 

@@ -133,13 +133,8 @@ impl Place {
 
     fn worker(&self) -> (Worker, Context) {
         let state = AgentState::load(&self.site.path("state")).unwrap();
-        let context = Context {
-            config: Arc::new(self.config()),
-            machine: "cp-1".into(),
-            connect: self.parts().connect_kms,
-            metrics: Metrics::new(),
-            shared: Arc::new(Shared::new(state, Timestamp::now())),
-        };
+        let context =
+            Context::new(Arc::new(self.config()), "cp-1", self.parts().connect_kms, state);
         (Worker::new(context.clone(), self.parts().drill, Arc::default()), context)
     }
 

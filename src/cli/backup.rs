@@ -113,7 +113,7 @@ impl BackupArguments {
     async fn open(&self, config: &Config, outcome: &Outcome) -> anyhow::Result<Vault> {
         let address = config.vault.address()?;
         let lacks_vault = creation::lacks_vault(config).await;
-        let opened = vaults::open_or_repair(config, &connect(), None, None).await;
+        let opened = vaults::open_or_repair(config, &connect(), None).await;
         if opened.is_err() && lacks_vault? {
             let text = format!("{address} has no vault; add --init to create one");
             ensure!(self.init, Failure::NoVault.because(text));

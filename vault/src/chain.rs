@@ -34,7 +34,7 @@ pub use witness::Witness;
 
 use crate::chain::access::{Access, AccessError};
 use crate::proto::{CatalogueEntry, Commit, PageRef};
-use crate::store::{Condition, StoreError};
+use crate::store::{Condition, Store, StoreError};
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -230,8 +230,8 @@ impl ChainError {
 #[derive(Debug, Clone)]
 pub struct Chain {
     access: Arc<Access>,
-    state: State,
-    catalogue: Catalogue,
+    state: Arc<State>,
+    catalogue: Arc<Catalogue>,
     read_boot_ms: i64,
     recent: BTreeMap<u64, Digest>,
     /// The feature bit of the head that forbids this version to write after it.
@@ -243,6 +243,11 @@ pub struct Chain {
 }
 
 impl Chain {
+    /// This view of the chain, read further through `store`.
+    pub(crate) fn through(&self, store: Store) -> Chain {
+        Chain { access: Arc::new(self.access.through(store)), ..self.clone() }
+    }
+
     /// The state at the head.
     pub fn state(&self) -> &State {
         &self.state

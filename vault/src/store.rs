@@ -227,6 +227,11 @@ impl Store {
         })
     }
 
+    /// The same store and connections, with an empty account of damage.
+    pub(crate) fn with_own_account(&self) -> Store {
+        Store { damage: Arc::default(), ..self.clone() }
+    }
+
     /// A store with any back end, called `address` in messages. For tests and fault injection.
     pub fn with_backend(
         inner: Arc<dyn ObjectStore>,

@@ -54,16 +54,19 @@ impl Context {
     /// Writes this node's record, unless the vault has a recent one that says the same. A backup
     /// without a configuration is no node, and neither is an agent whose cluster the vault refuses.
     pub(crate) async fn record_node(&self, tenure: Tenure) -> Result<(), ChainError> {
-        let Some((access, node)) = self.due_record(tenure) else { return Ok(()) };
+        let Some(node) = self.due_record(tenure) else { return Ok(()) };
+        let Some(access) = self.vault.access() else { return Ok(()) };
         nodes::write(&access, &node).await?;
         self.shared.lock().nodes.written = Some(node);
         Ok(())
     }
 
-    fn due_record(&self, tenure: Tenure) -> Option<(std::sync::Arc<Access>, Node)> {
+    fn due_record(&self, tenure: Tenure) -> Option<Node> {
         let current = self.shared.lock();
         let is_refused = current.state.refused.is_some() || current.state.unrelated.is_some();
-        let access = current.access.clone().filter(|_| self.config.has_file() && !is_refused)?;
+        if is_refused || !self.config.has_file() {
+            return None;
+        }
         let mut node = self.node(&current);
         // The other nodes then depend on this one, and must soon notice if it dies.
         let is_sole_keeper = !node.settings.replicas.is_empty()
@@ -81,7 +84,7 @@ impl Context {
                 && (0..renewal_ms).contains(&node.contact_ms.saturating_sub(written.contact_ms))
                 && (tenure == Tenure::Running || written.copied == node.copied)
         });
-        (!is_recorded).then_some((access, node))
+        (!is_recorded).then_some(node)
     }
 
     fn node(&self, current: &CurrentState) -> Node {

@@ -45,6 +45,8 @@ impl Background {
             Background { shutdown: watch::Sender::new(()), halt: watch::Sender::new(()) };
         if let Some(config) = context.config.revision_log {
             let (link, shared) = (link.clone(), Handle::current());
+            let context =
+                &Context { vault: context.vault.with_own_connection(), ..context.clone() };
             background.spawn("revision log", Io::Own, context, async move |context, shutdown| {
                 log::run(context, &link, config, (shutdown, shared)).await;
             });
@@ -63,7 +65,8 @@ impl Background {
             );
             let record = nodes::keep(context, &link);
             let (hook, users) = (watch_hook_program(context), users::watch(context, &link));
-            shutdown.unless(futures::future::join4(all, record, hook, users)).await;
+            let keys = context.vault.prepare_for_kms_outages();
+            shutdown.unless(futures::future::join5(all, record, hook, users, keys)).await;
             nodes::leave(context).await;
         });
         background

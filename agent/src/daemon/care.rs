@@ -176,7 +176,7 @@ impl<'a> Examiner<'a> {
 
 #[holdfast_vault::boxed(?Send)]
 async fn top(context: &Context) -> Result<String, Error> {
-    let vault = context.open_vault().await?;
+    let vault = context.vault.current().await?;
     let points = Points::find(vault.chain()).await?;
     let newest = points.newest().await?;
     let usage = Usage::read(vault.chain(), &points, newest, 3_600_000, Tally::default()).await?;

@@ -1,9 +1,7 @@
 //! Runs the jobs that `cycle.rs` starts: rounds, prunes, drills and what belongs to them. Each
 //! records its result in the metrics, the log and the state.
 //!
-//! The vault stays open between jobs, so that there is one data seed for each run and no LIST in
-//! steady state. It is opened again after opening it failed. The witness only ever moves forward. A
-//! failed job is counted with its kind, not only logged.
+//! A failed job is counted with its kind, not only logged.
 
 mod catalogue;
 mod drill;
@@ -22,26 +20,17 @@ use crate::context::Context;
 use crate::log::LogLink;
 use crate::report::notes;
 use crate::snapshot::audit::Checksums;
-use crate::stores::findings;
 use std::cell::RefCell;
 use std::sync::Arc;
 
 use crate::daemon::cycle::{Ending, Job};
 use crate::report::state::StateError;
-use crate::snapshot::{RoundError, RoundReport};
+use crate::snapshot::RoundReport;
 use crate::vaults::damage::{self, DamagedObject};
-use crate::vaults::{KeyFileDigest, OpenError};
 
 use holdfast_policies::outcome::Failure;
 use holdfast_vault::chain::ChainError;
-use holdfast_vault::clock::{Clock, SystemClock};
-
-use holdfast_vault::keys::ProviderKind;
-use holdfast_vault::vault::Vault;
 use keyless::Keyless;
-
-/// A data seed is used for 30 days at most. Opening the vault again makes another one.
-const SEED_AGE_MS: i64 = 30 * 86_400_000;
 
 /// Runs jobs, one at a time.
 pub struct Worker {
@@ -49,9 +38,6 @@ pub struct Worker {
     drill: Arc<dyn Drill>,
     link: Arc<LogLink>,
     checksums: RefCell<Option<Arc<Checksums>>>,
-    vault: Option<Vault>,
-    opened_boot_ms: i64,
-    key_file: KeyFileDigest,
     keyless: Keyless,
     /// The process ends after this round, so nothing can wait in its spool.
     once: bool,
@@ -85,7 +71,7 @@ pub struct JobResult {
 }
 
 impl Worker {
-    /// A worker that has not opened the vault yet.
+    /// A worker for a daemon.
     pub fn new(context: Context, drill: Arc<dyn Drill>, link: Arc<LogLink>) -> Worker {
         let keyless = Keyless::default();
         Worker {
@@ -93,13 +79,10 @@ impl Worker {
             drill,
             link,
             checksums: RefCell::default(),
-            vault: None,
-            opened_boot_ms: 0,
             keyless,
             once: false,
             request: None,
             round_failure: Failure::Other,
-            key_file: KeyFileDigest::default(),
         }
     }
 
@@ -137,20 +120,9 @@ impl Worker {
         if job == Job::Prune {
             self.record_prune(&done);
         }
-        self.read_catalogue();
-        if let Some(vault) = &self.vault {
-            self.link.saw_commit(vault.head().number);
-            self.context.hold_seeds(vault);
-            let witness = vault.witness();
-            let mut current = self.context.shared.lock();
-            current.update_damage(vault.chain());
-            vault.cluster_name().clone_into(&mut current.state.cluster_name);
-            current.access = Some(vault.access().clone());
-            let known = current.state.witness.as_ref();
-            if known.is_none_or(|known| (known.era, known.number) <= (witness.era, witness.number))
-            {
-                current.state.witness = Some(witness);
-            }
+        if let Some(vault) = self.context.vault.last_read() {
+            self.read_catalogue(&vault);
+            self.context.shared.lock().update_damage(vault.chain());
         }
         done
     }
@@ -158,77 +130,6 @@ impl Worker {
     /// A prune that fails endangers no snapshot, but the store fills up.
     fn record_prune(&self, done: &JobResult) {
         self.context.shared.lock().state.prune_failure = done.error.clone().unwrap_or_default();
-    }
-
-    /// Whether the vault has a revision log, as far as this process knows.
-    pub(crate) fn has_seen_log(&self) -> bool {
-        self.vault.as_ref().is_some_and(|vault| !vault.head().log_epochs().is_empty())
-    }
-
-    /// Whether this process has opened the vault.
-    pub(crate) fn has_read_vault(&self) -> bool {
-        self.vault.is_some()
-    }
-
-    async fn opened(&mut self) -> Result<&mut Vault, RoundError> {
-        let now_boot_ms = SystemClock.boot_ms();
-        let key_file = KeyFileDigest::of(&self.context.config.vault);
-        let is_old = now_boot_ms - self.opened_boot_ms > SEED_AGE_MS;
-        if self.vault.is_none() || is_old || key_file != self.key_file {
-            match self.open_again().await {
-                Ok(opened) => {
-                    if opened.is_unsealed() {
-                        tracing::warn!(
-                            "This vault is not encrypted: anybody who can read the store can read \
-                             the cluster's data."
-                        );
-                    }
-                    crate::vaults::promote_replica(&opened).await;
-                    self.vault = Some(opened);
-                    (self.opened_boot_ms, self.key_file) = (now_boot_ms, key_file);
-                }
-                // A round checks by itself that the key file will open what it stores.
-                Err(error)
-                    if self.vault.is_some() && (!is_old || error.key_service().is_some()) =>
-                {
-                    tracing::warn!(%error, "Cannot open the vault again; the open one stays in use.");
-                }
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(self.vault.as_mut().expect("the vault was opened above"))
-    }
-
-    /// Fails if a changed key file has not opened the vault, and only the name of a KMS says that
-    /// it has the same key.
-    fn check_kms_of_key_file(&self) -> Result<(), OpenError> {
-        let config = &self.context.config.vault;
-        let first = self.vault.as_ref().map(|vault| vault.access().providers().first_name());
-        let is_kms = first.is_some_and(|first| first.kind == ProviderKind::Kms);
-        if !is_kms || self.key_file == KeyFileDigest::of(config) {
-            return Ok(());
-        }
-        let path = config.encryption_config.clone().unwrap_or_default();
-        let reason = "the key file was changed, and none of its keys has opened the vault since. \
-                      Check the endpoint of its KMS, and that the plugin runs"
-            .to_owned();
-        Err(OpenError::Keys { path, reason })
-    }
-
-    /// Opens the vault from the store and the key file. If the store has lost what that needs, the
-    /// vault that is open already writes it first.
-    #[holdfast_vault::boxed(?Send)]
-    async fn open_again(&mut self) -> Result<Vault, OpenError> {
-        let opened = self.context.open_vault().await;
-        let Some(vault) = &mut self.vault else { return opened };
-        self.context.hold_seeds(vault);
-        if opened.as_ref().is_err_and(|error| error.key_service().is_none())
-            && let Ok(repair) = self.context.ensure_readable(vault).await
-            && (repair.has_written_root || repair.wrapped > 0)
-        {
-            return self.context.open_vault().await;
-        }
-        opened
     }
 
     /// Remembers damaged objects and writes the state file before the job goes on, so that the note
@@ -280,13 +181,6 @@ impl Worker {
         let stands = self.context.shared.lock().state.drill_failure.is_some();
         let ending = if stands { Ending::Failed } else { Ending::Done };
         JobResult { job: Job::DrillCheck, ending, report: None, error: None }
-    }
-
-    /// For a process that ends after its round.
-    pub(crate) async fn read_findings(&mut self) {
-        if self.vault.is_some() {
-            findings::look(&self.context, &mut self.vault).await;
-        }
     }
 }
 

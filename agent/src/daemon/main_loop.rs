@@ -24,7 +24,7 @@ use crate::report::http::Pages;
 use crate::report::metrics::{Metrics, seconds};
 use crate::report::outage::{self, Part};
 use crate::report::shared::{Shared, StateGuard};
-use crate::report::status::{self, Plan, StatusWriter};
+use crate::report::status::{Plan, StatusWriter};
 use futures::future::OptionFuture;
 use holdfast_policies::outcome::Failure;
 use holdfast_policies::schedule::Schedule;
@@ -225,9 +225,7 @@ impl Daemon {
 
     async fn write_last_status(&mut self, plan: Plan) {
         self.status.suspend();
-        let rounds = self.context.rounds();
-        let writing = status::write_once(&self.context.shared, &rounds, plan);
-        let _ = tokio::time::timeout(LAST_STATUS_LIMIT, writing).await;
+        let _ = tokio::time::timeout(LAST_STATUS_LIMIT, self.context.write_last_status(plan)).await;
     }
 
     /// Gives true if the process must end.
@@ -243,7 +241,7 @@ impl Daemon {
                     if *job == Job::Round {
                         self.in_round.append(&mut self.queued);
                     }
-                    // After a panic there is no worker. A new one opens the vault again.
+                    // After a panic there is no worker.
                     let worker = self.worker.take();
                     let mut worker = worker.unwrap_or_else(|| {
                         Worker::new(self.context.clone(), self.drill.clone(), self.link.clone())
@@ -480,7 +478,7 @@ impl Daemon {
         self.link.is_in_round.send_replace(matches!(self.cycle.running(), Some((Job::Round, _))));
         let last_round = self.cycle.run_history().last_round;
         self.link.last_round_ms.send_replace(last_round.map_or(0, Timestamp::as_millisecond));
-        if self.worker.as_ref().is_some_and(Worker::has_read_vault) {
+        if self.worker.is_some() && self.context.vault.last_read().is_some() {
             self.context.metrics.show_no_drill_yet();
         }
         // What a job finds is reported when the job has ended. A job that hangs must not silence
@@ -496,13 +494,8 @@ impl Daemon {
                 && !self.context.shared.lock().state.is_history_settled()
             {
                 self.status.suspend();
-            } else if has_looked {
-                self.status.update(
-                    &self.context.shared,
-                    &self.context.rounds(),
-                    plan,
-                    since.is_some(),
-                );
+            } else if let Some(status) = self.context.status(plan).filter(|_| has_looked) {
+                self.status.update(status, since.is_some());
             }
         }
         let status = self.context.hook_status(now);

@@ -116,8 +116,11 @@ async fn run(
     has_begun: &Cell<bool>,
 ) -> Result<String, Error> {
     let config = &*context.config;
-    let vault =
-        context.open_vault().await.map_err(|error| format!("it needs a backup first: {error}"))?;
+    let vault = context
+        .vault
+        .current()
+        .await
+        .map_err(|error| format!("it needs a backup first: {error}"))?;
     // A copy that has freed itself would get the log. But `holdfast run` must not stay full.
     let is_appliance = vault.head().claim.is_some();
     if pressure == Pressure::NoSpace

@@ -88,7 +88,7 @@ async fn check(context: &Context, reload: &dyn Reload) -> Result<Config, String>
     if members.iter().all(failed) {
         return Err(members.first().map(text).unwrap_or_default());
     }
-    let witness = context.witness();
+    let witness = context.vault.witness();
     let opening = vaults::open(&new, &context.connect, witness.as_ref());
     let opened = tokio::time::timeout(STORE_LIMIT, opening).await;
     opened.map_err(|_| "the vault does not answer")?.map_err(|error| error.to_string())?;

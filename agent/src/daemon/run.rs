@@ -11,13 +11,12 @@ use crate::daemon::socket::{self, Answer, AskError, Request};
 use crate::etcd::survey;
 use crate::report::hooks;
 use crate::report::http::{self, ListenError};
-use crate::report::metrics::Metrics;
 use crate::report::outage::set_outage;
-use crate::report::shared::{Shared, StateGuard};
+use crate::report::shared::StateGuard;
 use crate::report::state::{AgentState, Lock, RunHistory, StateError};
-use crate::report::status::{self, Plan};
+use crate::report::status::Plan;
 use crate::snapshot::RoundReport;
-use crate::stores::{files, locks, replica};
+use crate::stores::{files, findings, locks, replica};
 use crate::vaults::{self, ConnectKms};
 use holdfast_policies::health;
 use holdfast_policies::outcome::Failure;
@@ -174,13 +173,8 @@ struct Started {
 
 impl Started {
     async fn with(config: &Config, parts: &Parts, lock: &Arc<Lock>) -> Result<Started, AgentError> {
-        let metrics = Metrics::new();
-        let (context, guard, state) = prepare(
-            (config.clone(), Mode::Daemon),
-            lock.clone(),
-            parts.connect_kms.clone(),
-            metrics,
-        )?;
+        let (context, guard, state) =
+            prepare((config.clone(), Mode::Daemon), lock.clone(), parts.connect_kms.clone())?;
         set_outage(&context.shared, "configuration", config.prune_obstacle());
         let cycle = Cycle::new(Settings::of(config, &context.machine), state.run_history());
         let daemon = Daemon::new(context, parts.drill.clone(), parts.reload.clone(), cycle, guard);
@@ -269,7 +263,6 @@ async fn run_once(
     mut terminate: mpsc::Receiver<()>,
     request: RoundRequest,
 ) -> Result<RunEnd, AgentError> {
-    let metrics = Metrics::new();
     let (directory, vault) = (config.state_directory.clone(), config.vault.url.clone());
     wait_for_agent_of_member(&config).await?;
     let lock = match Lock::take(&directory) {
@@ -284,8 +277,7 @@ async fn run_once(
         }
         taken => taken?,
     };
-    let (context, _guard, state) =
-        prepare((config, Mode::Once), lock.into(), parts.connect_kms, metrics)?;
+    let (context, _guard, state) = prepare((config, Mode::Once), lock.into(), parts.connect_kms)?;
     let mut worker = Worker::for_one_round(context.clone(), parts.drill);
     worker.request = Some(request);
     let outcome =
@@ -299,15 +291,17 @@ async fn run_once(
     }
     if !matches!(outcome, Err(AgentError::Interrupted(_))) {
         let status = context.hook_status(Timestamp::now());
-        let (config, shared, rounds) = (&context.config, &context.shared, context.rounds());
+        let (config, shared) = (&context.config, &context.shared);
         // A daemon that should write the log is still missed.
-        let log = config.revision_log.filter(|_| worker.has_seen_log());
+        let has_log =
+            context.vault.last_read().is_some_and(|it| !it.head().log_epochs().is_empty());
+        let log = config.revision_log.filter(|_| has_log);
         let is_standby = !config.has_file() && shared.lock().may_have_agent();
         let plan =
             Plan { log_overdue: log.map(|log| log.overdue()), is_standby, ..Plan::of(config) };
         let reporting = async {
             tokio::join!(
-                status::write_once(shared, &rounds, plan),
+                context.write_last_status(plan),
                 hooks::notify_once(config, shared, &status)
             )
         };
@@ -402,7 +396,7 @@ async fn one_round(
 }
 
 /// Updates the node's files, the replicas and the object locks; a text for each failure.
-async fn tend_stores(context: &Context, worker: &mut Worker, has_time: bool) -> Vec<String> {
+async fn tend_stores(context: &Context, worker: &Worker, has_time: bool) -> Vec<String> {
     let files = files::store_once(context).await;
     let (copies, locks) = match has_time {
         true => (replica::copy_once(context).await, locks::extend_once(context).await),
@@ -410,7 +404,7 @@ async fn tend_stores(context: &Context, worker: &mut Worker, has_time: bool) -> 
     };
     // The record says how far each replica has come. The round has reported a failure to write it.
     drop(worker.record_node().await);
-    worker.read_findings().await;
+    findings::look(context).await;
     // A backup that is made of flags leaves the status to the cluster's agent.
     if context.config.has_file() || !context.shared.lock().may_have_agent() {
         super::care::examine_once(context).await;
@@ -426,7 +420,6 @@ fn prepare(
     (mut config, mode): (Config, Mode),
     lock: Arc<Lock>,
     connect: ConnectKms,
-    metrics: Metrics,
 ) -> Result<(Context, StateGuard, AgentState), StateError> {
     for text in vaults::key_files(&config.vault).exposures() {
         tracing::warn!("The key file is not private: {text}.");
@@ -459,15 +452,8 @@ fn prepare(
         0 => {}
         _ => state.waiting_since_ms = 0,
     }
-    metrics.restore(&state);
-    metrics.read_certificates(&config.etcd);
-    let context = Context {
-        config: Arc::new(config),
-        machine: machine::name().into(),
-        connect,
-        metrics,
-        shared: Arc::new(Shared::new(state.clone(), now)),
-    };
+    let context = Context::new(Arc::new(config), &machine::name(), connect, state.clone());
+    context.metrics.read_certificates(&context.config.etcd);
     let guard = StateGuard::new(context.shared.clone(), lock);
     Ok((context, guard, state))
 }

@@ -75,7 +75,7 @@ async fn ask(context: &Context, kept: &mut Option<Client>) -> Result<Users, Box<
 /// Whether the newest snapshot has them.
 #[holdfast_vault::boxed(?Send)]
 async fn are_stored(context: &Context, users: Users) -> Result<bool, Box<dyn Error>> {
-    let mut vault = context.open_vault().await?;
+    let mut vault = context.vault.current().await?;
     let newest = vault.chain().catalogue().latest().map_or(0, |newest| newest.number);
     let reader = vault.reader(newest).await?;
     Ok(users.are_in(&reader.facts(), &small_buckets(&reader).await?))

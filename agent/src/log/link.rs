@@ -32,8 +32,6 @@ pub struct LogLink {
     pub(super) wanted: Sender<i64>,
     /// The revision up to which the log is stored.
     pub(crate) stored: Sender<i64>,
-    /// The newest commit that this process has seen.
-    pub(crate) head: Sender<u64>,
     pub(crate) sealed: Sender<Option<Sealed>>,
     pub(crate) round_wanted: Notify,
     /// A command on this machine may have found damage.
@@ -123,10 +121,6 @@ impl LogLink {
     /// Closes an incident, unless another one has happened since.
     pub(crate) fn close(&self, incident: &Incident) {
         self.incident.send_if_modified(|open| open.take_if(|open| open == incident).is_some());
-    }
-
-    pub(crate) fn saw_commit(&self, number: u64) {
-        self.head.send_if_modified(|head| std::mem::replace(head, number.max(*head)) < number);
     }
 
     /// Has the log sealed early, and waits until it is stored up to `revision`.

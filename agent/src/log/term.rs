@@ -5,7 +5,7 @@ use super::election::Lease;
 use super::recorder::Recorder;
 use super::rival::{self, Twin};
 use super::source::Source;
-use super::{Incident, Log, OpenVault, Role};
+use super::{Incident, Log, Role};
 use crate::config::machine;
 use crate::etcd::continuity::{Continuity, HistoryEnd};
 use crate::report::outage::Outage;
@@ -13,6 +13,7 @@ use crate::report::state::ClusterMark;
 use holdfast_api::client::Client;
 use holdfast_policies::duration::millis;
 use holdfast_restore::evidence::is_refused;
+use holdfast_vault::access::Access;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::log::{self, NewEpoch};
 use holdfast_vault::proto::{LogObject, LogPosition};
@@ -36,25 +37,23 @@ impl Log<'_> {
     #[holdfast_vault::boxed(?Send)]
     pub(super) async fn term(
         &self,
-        open: &mut OpenVault,
         mut lease: Lease,
         outage: &mut Outage<'_>,
     ) -> Result<(), LogError> {
-        let mut recorder =
-            match self.shutdown.unless(self.take_over(&mut open.vault, &mut lease)).await {
-                Some(Ok(Some(recorder))) => recorder,
-                other => {
-                    lease.resign().await;
-                    return other.transpose().map(drop);
-                }
-            };
+        let take_over = async |vault: &mut Vault| self.take_over(vault, &mut lease).await;
+        let mut recorder = match self.shutdown.unless(self.context.vault.lend(take_over)).await {
+            Some(Ok(Some(recorder))) => recorder,
+            other => {
+                lease.resign().await;
+                return other.transpose().map(drop);
+            }
+        };
         outage.ended();
         self.set_role(Role::Active);
-        self.link.saw_commit(open.vault.head().number);
-        let own = recorder.writer.last().clone();
+        let (own, keys) = (recorder.writer.last().clone(), recorder.writer.access().clone());
         let ended = tokio::select! {
             () = lease.hold(self.link.is_store_away.subscribe()) => Ok(End::Replaced),
-            end = self.watch_chain(open, &own) => Ok(end),
+            end = self.watch_chain(&own, &keys) => Ok(end),
             ended = recorder.run() => ended,
             () = self.drain_timeout() => Ok(End::Over),
         };
@@ -132,7 +131,7 @@ impl Log<'_> {
         }
         vault.chain().check_head().await?;
         // The log is worth more. The next round fails for the same reason, which is an alarm.
-        if let Err(error) = self.context.ensure_readable(vault).await {
+        if let Err(error) = self.context.vault.ensure_readable(vault).await {
             tracing::warn!(%error, "Cannot make sure that the key file opens the vault.");
         }
         let from_snapshot = LogObject { unbroken_after: latest.revision, ..LogObject::default() };
@@ -229,28 +228,30 @@ impl Log<'_> {
     }
 
     /// Ends when the chain ends the epoch. While the store is away, nothing can.
-    async fn watch_chain(&self, open: &mut OpenVault, own: &LogPosition) -> End {
-        let index_seed = |vault: &Vault| vault.access().sealing_seed().map(|seed| seed.id());
+    /// `keys`: those with which the epoch was begun.
+    async fn watch_chain(&self, own: &LogPosition, keys: &Access) -> End {
+        let index_seed = |access: &Access| access.sealing_seed().map(|seed| seed.id());
         let (began, first_seed, mut commits) =
-            (Instant::now(), index_seed(&open.vault), self.link.head.subscribe());
+            (Instant::now(), index_seed(keys), self.context.vault.commits());
         let mut outage = self.context.outage("cannot read the vault that the revision log goes to");
         let poll = self.context.config.timings.chain_poll;
-        while !self.renew_keys(open).await {
-            if let Err(error) = open.vault.poll().await {
-                self.context.shared.lock().state.lose_contact();
-                // The upload reports a store that takes nothing.
-                if *self.link.is_store_away.borrow() {
-                    outage.ended();
-                } else {
-                    outage.note(&error.to_string());
+        loop {
+            let vault = match self.context.vault.current().await {
+                Ok(vault) => vault,
+                Err(error) => {
+                    self.context.shared.lock().state.lose_contact();
+                    // The upload reports a store that takes nothing.
+                    if *self.link.is_store_away.borrow() {
+                        outage.ended();
+                    } else {
+                        outage.note(&error.to_string());
+                    }
+                    tokio::time::sleep(poll / 3).await;
+                    continue;
                 }
-                tokio::time::sleep(poll / 3).await;
-                continue;
-            }
+            };
             outage.ended();
-            self.context.hold_seeds(&open.vault);
-            let head = open.vault.head();
-            self.link.saw_commit(head.number);
+            let head = vault.head();
             let listed = head.log_epochs().iter().find(|epoch| epoch.epoch == own.epoch);
             self.bundled_epoch.replace(listed.filter(|_| head.packs_log).cloned());
             let is_current =
@@ -261,12 +262,13 @@ impl Log<'_> {
             }
             if listed.is_none()
                 || !is_current
-                || index_seed(&open.vault) != first_seed
+                || !vault.access().shares_keys_with(keys)
+                || index_seed(keys) != first_seed
                 || began.elapsed() > log::LONGEST_EPOCH
             {
                 break;
             }
-            if open.vault.chain().lacks_log_seed(own.epoch).await {
+            if vault.chain().lacks_log_seed(own.epoch).await {
                 tracing::error!(
                     epoch = own.epoch,
                     "The wrapped keys of the revision log are lost."
@@ -276,7 +278,8 @@ impl Log<'_> {
             let (cluster_id, raft_term) = *self.link.source.borrow();
             let mark = ClusterMark::new(&own.lineage_id, cluster_id, raft_term);
             self.context.shared.lock().state.follow(ClusterMark { epoch: own.epoch, ..mark });
-            let _ = tokio::time::timeout(poll, commits.changed()).await;
+            let newer = commits.wait_for(|newest| *newest > head.number);
+            drop(tokio::time::timeout(poll, newer).await);
         }
         End::Over
     }

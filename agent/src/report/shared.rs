@@ -6,10 +6,8 @@ use super::state::{AgentState, Lock, StateError};
 use crate::vaults::damage;
 use holdfast_policies::health::{Check, Observation};
 use holdfast_restore::evidence::Evidence;
-use holdfast_vault::access::Access;
 use holdfast_vault::care;
 use holdfast_vault::chain::Chain;
-use holdfast_vault::keys::Keyring;
 use holdfast_vault::nodes::{Node, Nodes};
 use jiff::Timestamp;
 use std::collections::BTreeSet;
@@ -85,10 +83,6 @@ pub struct CurrentState {
     pub(crate) has_looked: bool,
     /// One message for each damaged object that the newest snapshot needs.
     pub damaged: Vec<String>,
-    /// The open vault's store and keys, for what is written outside of jobs.
-    pub access: Option<Arc<Access>>,
-    /// The seeds that any thread has opened or created.
-    pub(crate) seeds: Keyring,
     /// The tasks that tell the hooks of a new key or a shortfall.
     pub(crate) notices: Vec<JoinHandle<()>>,
     /// What must work once before the outage of the last run counts as over.

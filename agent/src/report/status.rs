@@ -202,7 +202,7 @@ fn decode_hex(hex: &str) -> Vec<u8> {
 
 /// What is to be written, and the vault that it goes into.
 #[derive(Debug, Clone)]
-struct Pending {
+pub(crate) struct Pending {
     access: Arc<Access>,
     status: Status,
     /// `None`: a single run has nothing to tell other agents.
@@ -260,8 +260,7 @@ impl StatusWriter {
     }
 
     /// Writes the current status if it has changed; `in_job`: only if it has other problems.
-    pub fn update(&self, shared: &Shared, rounds: &Schedule, plan: Plan, in_job: bool) {
-        let Some(new) = pending(shared, rounds, plan) else { return };
+    pub(crate) fn update(&self, new: Pending, in_job: bool) {
         self.pending.send_if_modified(|known| {
             // A refused agent only corrects what this process has written: on the clone of a
             // machine, the object with its id belongs to production.
@@ -302,20 +301,18 @@ impl Drop for StatusWriter {
     }
 }
 
-/// Writes the status of a process that is about to end.
-pub(crate) async fn write_once(shared: &Shared, rounds: &Schedule, plan: Plan) {
-    if let Some(pending) = pending(shared, rounds, plan).filter(|pending| !pending.is_refused) {
-        pending.store(WRITE_TIMEOUT_ONCE).await;
-    }
-}
-
-fn pending(shared: &Shared, rounds: &Schedule, mut plan: Plan) -> Option<Pending> {
+/// What the agent has to tell the vault behind `access` now.
+pub(crate) fn pending(
+    shared: &Shared,
+    access: Arc<Access>,
+    rounds: &Schedule,
+    mut plan: Plan,
+) -> Pending {
     // The status belongs to the cluster whose history the vault holds. If that one has lost its
     // data, its own agent must say so.
     let (current, now) = (shared.lock(), Timestamp::now());
     let is_refused = current.state.refused.is_some()
         || current.state.unrelated.is_some() && current.has_other_writer(now);
-    let access = current.access.clone()?;
     let mut own = observations(&current, rounds, &plan);
     let mut status = status(&current, rounds, plan.clone(), now);
     if is_refused {
@@ -337,7 +334,7 @@ fn pending(shared: &Shared, rounds: &Schedule, mut plan: Plan) -> Option<Pending
         || !failures(records, now.as_millisecond()).is_empty();
     let care = current.care.as_ref().filter(|_| plan.is_standby && !is_refused);
     let needs = care.into_iter().flat_map(Report::needs).filter(|found| found.is_checked());
-    Some(Pending {
+    Pending {
         access,
         status,
         observations: is_needed.then_some(own),
@@ -348,10 +345,17 @@ fn pending(shared: &Shared, rounds: &Schedule, mut plan: Plan) -> Option<Pending
         plan,
         is_refused,
         is_suspended: false,
-    })
+    }
 }
 
 impl Pending {
+    /// Writes the status of a process that is about to end.
+    pub(crate) async fn write_once(self) {
+        if !self.is_refused {
+            self.store(WRITE_TIMEOUT_ONCE).await;
+        }
+    }
+
     /// What must be published at once if it changes.
     fn findings(&self) -> Vec<&str> {
         let own = self.observations.iter().flatten().filter(|seen| seen.passed != Some(true));

@@ -11,7 +11,6 @@ use holdfast_restore::control_plane::coverage::StoredNodes;
 use holdfast_restore::control_plane::identity::{
     is_same_cluster, is_same_node, lost_files, overwritten_key,
 };
-use holdfast_vault::chain::Chain;
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::files::FilesError;
 use holdfast_vault::proto::NodeFiles;
@@ -67,17 +66,11 @@ pub(crate) fn omissions(node: &NodeFiles) -> Option<String> {
 }
 
 /// `is_recognised`: a round has found this node's cluster to be the vault's since the files were
-/// read. `chain` is the one that the last call has read. Returns the commit, if there is one.
-async fn store(
-    context: &Context,
-    chain: &mut Option<Chain>,
-    node: &NodeFiles,
-    is_recognised: bool,
-) -> Result<Option<u64>, Failure> {
-    let mut vault = context.reopen_vault(chain.take()).await?;
-    *chain = Some(vault.chain().clone());
+/// read.
+async fn store(context: &Context, node: &NodeFiles, is_recognised: bool) -> Result<(), Failure> {
+    let mut vault = context.vault.current().await?;
     if vault.chain().has_files(node).await {
-        return Ok(None);
+        return Ok(());
     }
     let stored = StoredNodes::usable(vault.chain()).await.map_err(FilesError::from)?.current;
     if !is_recognised && !stored.is_empty() && !stored.iter().any(|it| is_same_cluster(it, node)) {
@@ -93,8 +86,8 @@ async fn store(
             return Err(Failure::Overwritten { node: old.node.clone(), id });
         }
     }
-    let commit = vault.store_files(node).await?;
-    if let Some(commit) = commit {
+    if let Some(commit) = vault.store_files(node).await? {
+        context.vault.adopt(&vault);
         tracing::info!(
             node = node.node,
             files = node.files.len(),
@@ -102,13 +95,13 @@ async fn store(
             "Stored this node's files."
         );
     }
-    Ok(commit)
+    Ok(())
 }
 
 /// For a process that ends after its round; a text for each problem.
 pub(crate) async fn store_once(context: &Context) -> Vec<String> {
     let Some(node) = read(context).await else { return Vec::new() };
-    let problem = store(context, &mut None, &node, true).await.err().map(|error| error.to_string());
+    let problem = store(context, &node, true).await.err().map(|error| error.to_string());
     let problem = problem.or_else(|| omissions(&node)).map(|text| format!("{PART}: {text}"));
     Vec::from_iter(context.checked(Check::Files, &node.node, problem))
 }
@@ -116,7 +109,7 @@ pub(crate) async fn store_once(context: &Context) -> Vec<String> {
 /// Gives [`keep`] a moment to store the vault's first files, if it is to store any.
 pub(crate) async fn wait_for_first(context: &Context) {
     for _ in (0..5).filter(|_| context.config.wanted_files().is_some()) {
-        match context.open_vault().await {
+        match context.vault.current().await {
             Ok(vault) if !vault.chain().stores_files() => sleep(LOOK_EVERY).await,
             _ => return,
         }
@@ -127,19 +120,17 @@ pub(crate) async fn wait_for_first(context: &Context) {
 pub(crate) async fn keep(context: &Context, link: &LogLink) {
     let Some(mut known) = read(context).await else { return };
     let (mut outage, mut due, mut problem) = (context.outage(PART), Instant::now(), None);
-    let mut chain = None;
     loop {
         let round_ms = *link.last_round_ms.borrow();
         if Instant::now() >= due && round_ms != 0 && !link.is_outsider() {
             let is_recognised = round_ms >= known.taken_ms && link.role() != Role::Standby;
-            let stored = store(context, &mut chain, &known, is_recognised).await;
+            let stored = store(context, &known, is_recognised).await;
             due = Instant::now()
                 + if stored.is_ok() {
                     PROVE_EVERY
                 } else {
                     (outage.lasted() / 10).min(PROVE_EVERY)
                 };
-            stored.iter().flatten().for_each(|commit| link.saw_commit(*commit));
             problem = stored.err().map(|error| error.to_string()).or_else(|| omissions(&known));
             if problem.is_none() {
                 outage.ended();

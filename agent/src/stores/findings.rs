@@ -10,7 +10,6 @@ use crate::context::Context;
 use crate::log::{LogLink, Role};
 use crate::report::metrics::{gauge, seconds};
 use crate::report::shared::Seen;
-use crate::vaults::KeyFileDigest;
 use crate::vaults::damage::{self, DamagedObject};
 use holdfast_policies::health::{Check, Observation, Outcome, Subject, Verdict, assess};
 use holdfast_restore::control_plane::coverage::StoredNodes;
@@ -142,14 +141,10 @@ pub(crate) async fn sweep(context: &Context, chain: &Chain, verdict: &Verdict) {
 }
 
 /// Learns outside of a job. If that fails, what was known stays.
-pub(crate) async fn look(context: &Context, vault: &mut Option<Vault>) {
+pub(crate) async fn look(context: &Context) {
     let reading = async {
-        let mut open = match vault.take() {
-            Some(open) => open,
-            None => context.open_vault().await?,
-        };
-        open.poll().await?;
-        let chain = vault.insert(open).chain();
+        let vault = context.vault.current().await?;
+        let chain = vault.chain();
         learn(context, chain).await?;
         context.shared.lock().update_damage(chain);
         Ok::<_, Box<dyn Error>>(())
@@ -166,30 +161,31 @@ pub(crate) async fn look(context: &Context, vault: &mut Option<Vault>) {
 
 /// Never ends.
 pub(crate) async fn watch(context: &Context, link: &LogLink) {
-    let (mut commits, mut requests) = (link.head.subscribe(), link.check_wanted.subscribe());
-    let (mut vault, shared) = (None, &context.shared);
-    let mut key_file = KeyFileDigest::of(&context.config.vault);
+    let (mut commits, mut requests) = (context.vault.commits(), link.check_wanted.subscribe());
+    let shared = &context.shared;
     loop {
-        // With the old keys, files that were stored since a rotation would look lost.
-        vault = context.open_with_new_keys(&mut key_file).await.or(vault);
+        let head = *commits.borrow();
         let known = shared.lock().state.damaged.len();
         // Without a witness, a round comes first.
-        if context.witness().is_some() {
-            look(context, &mut vault).await;
+        if context.vault.witness().is_some() {
+            look(context).await;
         }
         if shared.lock().state.damaged.len() > known && link.role() != Role::Standby {
             link.check_wanted.send_replace(());
         }
         shared.lock().has_looked = true;
         shared.changed.notify_one();
+        let head = shared.lock().seen.read.map_or(head, |(read, _)| read.max(head));
         for _ in 0..SLOWER {
             tokio::select! {
-                _ = commits.changed() => break,
+                _ = commits.wait_for(|newest| *newest > head) => break,
                 _ = requests.changed() => break,
                 () = tokio::time::sleep(context.config.timings.findings_poll) => {}
             }
-            let (Some(open), role) = (&mut vault, link.role()) else { break };
-            if is_due(context, role) && (role != Role::Standby || has_news(context, open).await) {
+            let role = link.role();
+            if context.vault.last_read().is_none()
+                || is_due(context, role) && (role != Role::Standby || has_news(context).await)
+            {
                 break;
             }
         }
@@ -197,9 +193,9 @@ pub(crate) async fn watch(context: &Context, link: &LogLink) {
 }
 
 /// Whether the head or the status may have changed since they were read.
-async fn has_news(context: &Context, vault: &mut Vault) -> bool {
+async fn has_news(context: &Context) -> bool {
     let reading = async {
-        vault.poll().await.ok()?;
+        let vault = context.vault.current().await.ok()?;
         Some((vault.head().number, status::read(vault.access()).await.ok()?))
     };
     let Ok(Some((head, status))) = tokio::time::timeout(READ_TIMEOUT, reading).await else {

@@ -91,7 +91,7 @@ impl LockedStore<'_> {
     }
 
     async fn keep(mut self, link: &LogLink) {
-        let (mut commits, mut log) = (link.head.subscribe(), link.stored_place.subscribe());
+        let (mut commits, mut log) = (self.context.vault.commits(), link.stored_place.subscribe());
         let (mut failing, mut hiding) =
             (self.context.outage(self.failing()), self.context.outage(self.hiding()));
         let (mut next_look, mut committed) = (Instant::now(), Instant::now());
@@ -102,7 +102,7 @@ impl LockedStore<'_> {
                 _ = log.changed() => {}
                 () = tokio::time::sleep_until(next_look) => {}
             }
-            if self.context.witness().is_none() {
+            if self.context.vault.witness().is_none() {
                 next_look = Instant::now() + SOON;
                 continue;
             }
@@ -152,7 +152,8 @@ impl LockedStore<'_> {
 
     /// Reads the chain, and makes a pass if it has changed or one is due.
     async fn look(&mut self) -> Result<(), Failure> {
-        let Some(cluster) = self.context.witness().and_then(|known| known.cluster.parse().ok())
+        let Some(cluster) =
+            self.context.vault.witness().and_then(|known| known.cluster.parse().ok())
         else {
             return Ok(());
         };
@@ -212,8 +213,7 @@ impl LockedStore<'_> {
 
     /// Whether the agent that writes the log says that it locks this store.
     async fn is_left_to_writer(&self) -> bool {
-        let access = self.context.shared.lock().access.clone();
-        let Some(access) = access else { return false };
+        let Some(access) = self.context.vault.access() else { return false };
         status::read(&access).await.is_ok_and(|status| status.locked_stores.contains(&self.address))
     }
 }

@@ -151,7 +151,7 @@ impl<'a> Monitor<'a> {
     /// `None`: this agent has not opened its vault yet.
     fn place(&self) -> Option<Result<VaultPlace, OpenError>> {
         let Context { config, connect, .. } = self.context;
-        let cluster = self.context.witness()?.cluster.parse().ok()?;
+        let cluster = self.context.vault.witness()?.cluster.parse().ok()?;
         Some(vaults::cluster_place(config, connect, (self.store_number, cluster)))
     }
 
@@ -267,7 +267,7 @@ fn lacks_end(vault: &Vault, found: &Restorable, (own, wanted): (u64, i64)) -> Op
 
 /// Watches the vault's own store, and asks for a round when it has lost something. Never ends.
 pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
-    let (mut monitor, mut commits) = (Monitor::new(context, 0), link.head.subscribe());
+    let (mut monitor, mut commits) = (Monitor::new(context, 0), context.vault.commits());
     if context.is_unproven(Part::Vault) || context.metrics.log.shortfalls.any() {
         monitor.due = Instant::now();
     }

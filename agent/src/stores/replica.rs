@@ -12,7 +12,7 @@ use crate::log::{LogLink, Place, Role, Sealed};
 use crate::report::notes;
 use crate::report::outage::Part;
 use crate::report::state::LastCopy;
-use crate::vaults::{KeyFileDigest, OpenError, VaultPlace};
+use crate::vaults::{OpenError, VaultPlace};
 use futures::future::join_all;
 use holdfast_policies::health::Check;
 use holdfast_restore::evidence;
@@ -74,28 +74,6 @@ struct Copied {
     epoch: u64,
 }
 
-/// The vault, which stays open between copies.
-struct Source {
-    vault: Option<Vault>,
-    key_file: KeyFileDigest,
-}
-
-impl Source {
-    fn new(context: &Context) -> Source {
-        Source { vault: None, key_file: KeyFileDigest::of(&context.config.vault) }
-    }
-
-    /// A copy decrypts packs to compare them, so it needs the keys of a rotation.
-    async fn open(&mut self, context: &Context) -> Result<&mut Vault, ReplicaError> {
-        let vault = match context.open_with_new_keys(&mut self.key_file).await.or(self.vault.take())
-        {
-            Some(vault) => vault,
-            None => context.open_vault().await?,
-        };
-        Ok(self.vault.insert(vault))
-    }
-}
-
 fn all<'a>(context: &'a Context, link: &'a LogLink) -> Vec<Replica<'a>> {
     (0..context.config.vault.replicas.len())
         .map(|index| Replica {
@@ -123,7 +101,7 @@ pub(crate) async fn keep(context: &Context, link: &LogLink) {
 pub(crate) async fn copy_once(context: &Context) -> Vec<String> {
     let mut failed = Vec::new();
     for replica in all(context, &LogLink::default()) {
-        if let Err(error) = replica.copy(&mut Source::new(context), false).await {
+        if let Err(error) = replica.copy(false).await {
             let text = format!("{}: {error}", replica.part("the vault"));
             failed.extend(context.checked(Check::Replica, replica.address(), Some(text)));
         }
@@ -147,7 +125,7 @@ impl Replica<'_> {
 
     async fn keep_chain(&self) {
         let link = self.link;
-        let (mut source, mut commits) = (Source::new(self.context), link.head.subscribe());
+        let mut commits = self.context.vault.commits();
         // The log may have taken over before this thread began.
         let part = Part::Replica(self.index + 1);
         if *commits.borrow() > 0 || self.context.is_unproven(part) {
@@ -168,7 +146,7 @@ impl Replica<'_> {
         loop {
             let cause = until_due(COPY_EVERY).await;
             while (cause == Cause::Command || !self.is_left_to_writer())
-                && let Err(error) = self.copy(&mut source, cause != Cause::Routine).await
+                && let Err(error) = self.copy(cause != Cause::Routine).await
             {
                 outage.failed(&error).await;
                 if matches!(error, ReplicaError::Unavailable(_)) {
@@ -187,7 +165,7 @@ impl Replica<'_> {
     }
 
     /// Compares all of the log once a day, and if the replica `may_have_loss`.
-    async fn copy(&self, source: &mut Source, may_have_loss: bool) -> Result<(), ReplicaError> {
+    async fn copy(&self, may_have_loss: bool) -> Result<(), ReplicaError> {
         let config = &self.context.config.vault;
         let places = VaultPlace::configured(config, &self.context.connect)?.replicas(config)?;
         let place = &places[self.index];
@@ -198,8 +176,17 @@ impl Replica<'_> {
             return Err(ReplicaError::NoVault(place.first_copy_advice()));
         }
         let store = place.store(false)?;
-        let vault = source.open(self.context).await?;
+        let copy = async |vault: &mut Vault| self.copy_to(vault, store, may_have_loss).await;
+        self.context.vault.lend(copy).await
+    }
 
+    #[holdfast_vault::boxed(?Send)]
+    async fn copy_to(
+        &self,
+        vault: &mut Vault,
+        store: Store,
+        may_have_loss: bool,
+    ) -> Result<(), ReplicaError> {
         store.damage().report(notes::suspects(&self.context.config.state_directory, vault.chain()));
         // A store that cannot be listed fails the copy too, with a better message.
         let mut findings = agents::read_in(vault.access(), &store).await.unwrap_or_default();
@@ -255,7 +242,7 @@ impl Replica<'_> {
 
     /// Whether a store has commits of this cluster, so that it is no empty mount point.
     async fn has_commits(&self, place: &VaultPlace) -> bool {
-        let cluster = self.context.witness().and_then(|known| known.cluster.parse().ok());
+        let cluster = self.context.vault.witness().and_then(|known| known.cluster.parse().ok());
         let Some((store, cluster)) = place.store(false).ok().zip(cluster) else { return false };
         newest_listed(&store, cluster).await.is_ok_and(|newest| newest.is_some())
     }

@@ -39,11 +39,12 @@ impl StandIn {
         let Some(log) = context.config.revision_log else { return std::future::pending().await };
         let mut commits = Commits::default();
         loop {
-            commits.newest = commits.newest.max(context.witness().map_or(0, |seen| seen.number));
+            commits.newest =
+                commits.newest.max(context.vault.witness().map_or(0, |seen| seen.number));
             // A third of the age at which the end of a log is overdue, or less.
             tokio::time::sleep(log.heartbeat()).await;
-            let access = context.shared.lock().access.clone();
-            let Some(access) = access.filter(|_| link.role() == Role::Standby) else {
+            let Some(access) = context.vault.access().filter(|_| link.role() == Role::Standby)
+            else {
                 self.is_needed.set(false);
                 continue;
             };
@@ -64,7 +65,7 @@ impl StandIn {
         commits: &mut Commits,
     ) -> Result<(), StoreError> {
         let config = &context.config.vault;
-        let era = context.witness().map_or(0, |seen| seen.era);
+        let era = context.vault.witness().map_or(0, |seen| seen.era);
         let name = |number| access.names().commit(era, number);
         let earlier = commits.newest;
         while access.store().exists(&name(commits.newest + 1)).await? {

@@ -1,8 +1,8 @@
 //! Writes what keeps a vault from opening: its wrapped keys from a replica, and its root.
 
-use super::{ConnectKms, OpenError, VaultPlace, open_knowing, with_witness};
+use super::{ConnectKms, OpenError, VaultPlace, open, with_witness};
 use crate::config::Config;
-use holdfast_vault::chain::{Chain, Witness};
+use holdfast_vault::chain::Witness;
 use holdfast_vault::init::{VaultError, VaultOptions};
 use holdfast_vault::log::Log;
 use holdfast_vault::{Store, Vault};
@@ -21,14 +21,13 @@ pub async fn open_or_repair(
     config: &Config,
     connect: &ConnectKms,
     witness: Option<&Witness>,
-    known: Option<Chain>,
 ) -> Result<Vault, OpenError> {
-    let error = match open_knowing(config, connect, witness, known).await {
+    let error = match open(config, connect, witness).await {
         Err(OpenError::Vault(error)) if error.may_be_loss() => error,
         opened => return opened,
     };
     match repair(config, connect, witness, &error).await? {
-        true => open_knowing(config, connect, witness, None).await,
+        true => open(config, connect, witness).await,
         false => Err(error.into()),
     }
 }

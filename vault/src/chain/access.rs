@@ -8,6 +8,7 @@ mod error;
 mod inherited;
 mod messages;
 mod read_ahead;
+mod spare;
 mod wrapping;
 mod wraps;
 
@@ -37,17 +38,18 @@ pub struct Access {
     cluster: ClusterId,
     writer: WriterId,
     clock: Arc<dyn Clock>,
-    entropy: Mutex<Box<dyn Entropy>>,
-    keyring: RwLock<Keyring>,
-    sealing: RwLock<Option<IndexSeed>>,
+    entropy: Arc<Mutex<Box<dyn Entropy>>>,
+    keyring: Arc<RwLock<Keyring>>,
+    sealing: Arc<RwLock<Option<IndexSeed>>>,
+    spares: Arc<Mutex<Vec<spare::SpareKey>>>,
     providers: Providers,
     recipient: RwLock<Option<Recipient>>,
     /// The key that has opened each seed.
-    opened: Mutex<BTreeMap<SeedId, wraps::Opener>>,
+    opened: Arc<Mutex<BTreeMap<SeedId, wraps::Opener>>>,
     /// The head's wraps with their digests, by seed; those in use come before condemned ones.
     known_wraps: RwLock<BTreeMap<SeedId, Vec<(WrapId, Bytes)>>>,
     /// The digest of the wrap of each seed that the recovery key has opened.
-    recovered: Mutex<BTreeMap<SeedId, Digest>>,
+    recovered: Arc<Mutex<BTreeMap<SeedId, Digest>>>,
     ahead: Mutex<read_ahead::ReadAhead>,
     unsealed: bool,
     limits: ChainLimits,
@@ -96,13 +98,14 @@ impl Access {
             cluster: parts.cluster,
             writer: WriterId::random(&mut *entropy),
             clock: parts.clock,
-            entropy: Mutex::new(entropy),
-            keyring: RwLock::new(Keyring::new()),
-            sealing: RwLock::new(None),
+            entropy: Arc::new(Mutex::new(entropy)),
+            keyring: Arc::default(),
+            sealing: Arc::default(),
+            spares: Arc::default(),
             recipient: RwLock::new(parts.providers.recipient()),
-            opened: Mutex::default(),
+            opened: Arc::default(),
             known_wraps: RwLock::default(),
-            recovered: Mutex::default(),
+            recovered: Arc::default(),
             ahead: Mutex::default(),
             providers: parts.providers,
             unsealed: parts.unsealed,
@@ -122,9 +125,9 @@ impl Access {
         wraps.retain(|seed, _| keyring.index(seed).is_some());
         let recovered = self.recovered.lock().unwrap_or_else(PoisonError::into_inner).clone();
         Access {
-            keyring: keyring.into(),
+            keyring: Arc::new(keyring.into()),
             known_wraps: wraps.into(),
-            recovered: recovered.into(),
+            recovered: Arc::new(recovered.into()),
             ..Access::new(AccessParts {
                 store,
                 vault: self.vault,
@@ -137,6 +140,34 @@ impl Access {
                 agent_policy: None,
             })
         }
+    }
+
+    /// Access to the same cluster through `store`. A seed that either one opens is open in both.
+    pub(crate) fn through(&self, store: Store) -> Access {
+        let wraps = self.known_wraps.read().unwrap_or_else(PoisonError::into_inner).clone();
+        Access {
+            store,
+            names: self.names.clone(),
+            clock: self.clock.clone(),
+            entropy: self.entropy.clone(),
+            keyring: self.keyring.clone(),
+            sealing: self.sealing.clone(),
+            spares: self.spares.clone(),
+            providers: self.providers.clone(),
+            recipient: self.recipient().into(),
+            opened: self.opened.clone(),
+            known_wraps: wraps.into(),
+            recovered: self.recovered.clone(),
+            ahead: Mutex::default(),
+            agent_policy: self.agent_policy.clone(),
+            borrowed: self.borrowed.clone(),
+            ..*self
+        }
+    }
+
+    /// Whether both come from one opening of the vault.
+    pub fn shares_keys_with(&self, other: &Access) -> bool {
+        Arc::ptr_eq(&self.keyring, &other.keyring)
     }
 
     /// The store.

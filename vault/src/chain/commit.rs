@@ -13,6 +13,7 @@ use crate::proto::{CataloguePage, Commit, LedgerRef, ObjectKind, PageRef};
 use crate::store::StoreError;
 use bytes::Bytes;
 use futures::StreamExt;
+use std::sync::Arc;
 
 /// How often one commit is tried before the store counts as unreachable.
 const TRIES: u32 = 12;
@@ -124,8 +125,8 @@ impl Chain {
         bytes: &Bytes,
     ) -> Result<CommitOutcome, ChainError> {
         let (number, digest) = (commit.number, sha256(bytes));
-        self.state.apply(commit, digest)?;
-        self.catalogue = catalogue;
+        Arc::make_mut(&mut self.state).apply(commit, digest)?;
+        self.catalogue = catalogue.into();
         self.access.set_known_wraps(&self.state.head().seeds);
         remember(&mut self.recent, number, digest);
         Ok(CommitOutcome::Won(number))
@@ -225,7 +226,6 @@ mod tests {
     use crate::proto::action::Kind;
     use crate::{Store, StoreOptions, Vault};
     use object_store::memory::InMemory;
-    use std::sync::Arc;
 
     #[tokio::test]
     async fn a_newer_versions_head_can_be_read_but_not_written_after() {

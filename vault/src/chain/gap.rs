@@ -86,6 +86,7 @@ pub(super) async fn open(access: Arc<Access>) -> Result<Option<Chain>, ChainErro
         add_gap(&mut gaps, Gap::of(name, error)?);
     }
     let (state, recent, catalogue) = read_head_only(&access, head, &mut gaps).await?;
+    let (state, catalogue) = (state.into(), catalogue.into());
     Ok(Some(Chain { access, state, catalogue, read_boot_ms, recent, write_guard, gaps, etags }))
 }
 

@@ -60,6 +60,7 @@ impl Chain {
         check_kept(&state, &catalogue)?;
         access.seal_under_newest(&state.head().seeds).await;
         let (write_guard, gaps, etags) = (head.write_guard, Vec::new(), BTreeMap::new());
+        let (state, catalogue) = (state.into(), catalogue.into());
         Ok(Chain { access, state, catalogue, read_boot_ms, recent, write_guard, gaps, etags })
     }
 
@@ -149,17 +150,17 @@ impl Chain {
         let mut newer: Option<(State, BTreeMap<u64, Digest>)> = None;
         let mut write_guard = self.write_guard;
         loop {
-            let state = newer.as_ref().map_or(&self.state, |(state, _)| state);
+            let state = newer.as_ref().map_or(&*self.state, |(state, _)| state);
             let next = read_if_there(&self.access, era, state.number() + 1).await?;
             let Some(next) = next else { break };
             let (state, recent) =
-                newer.get_or_insert_with(|| (self.state.clone(), self.recent.clone()));
+                newer.get_or_insert_with(|| (State::clone(&self.state), self.recent.clone()));
             let digest = next.sha256;
             write_guard = next.write_guard;
             state.apply(next.commit, digest)?;
             remember(recent, state.number(), digest);
         }
-        let state = newer.as_ref().map_or(&self.state, |(state, _)| state);
+        let state = newer.as_ref().map_or(&*self.state, |(state, _)| state);
         // Commits that are newer than this view are not deleted yet, and numbers are deleted from
         // the lowest up. So if this commit still exists, the missing number after it is the end of
         // the chain. It is read, not only probed, because another commit may have replaced it.
@@ -185,6 +186,7 @@ impl Chain {
         self.access.seal_under_newest(&state.head().seeds).await;
         let access = self.access.clone();
         let (gaps, etags) = (Vec::new(), std::mem::take(&mut self.etags));
+        let (state, catalogue) = (state.into(), catalogue.into());
         *self = Chain { access, state, catalogue, read_boot_ms, recent, write_guard, gaps, etags };
         Ok(())
     }

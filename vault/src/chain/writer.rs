@@ -4,7 +4,7 @@
 //! Its wraps are stored and read back before a commit names it.
 
 use crate::chain::Chain;
-use crate::chain::access::{Access, AccessError};
+use crate::chain::access::AccessError;
 use crate::chain::rules::{RECHECK_AFTER_MS, ROUND_LIMIT_MS};
 use crate::format::keys::DataSeed;
 use crate::proto;
@@ -20,13 +20,20 @@ pub struct WriterKeys {
 }
 
 impl WriterKeys {
-    /// Creates a data seed and stores its wraps.
-    pub async fn create(access: &Access) -> Result<WriterKeys, AccessError> {
+    /// Creates a data seed and stores its wraps. While the KMS is down, it takes a spare seed.
+    pub async fn create(chain: &Chain) -> Result<WriterKeys, AccessError> {
+        let access = chain.access();
         // The age counts from before the upload of the wraps: the store's response may take longer
         // than orphans are kept.
         let made_boot_ms = access.clock().boot_ms();
-        let data = DataSeed::random(&mut **access.entropy());
-        let seed = access.store_seed(data.seed()).await?;
+        let mut data = DataSeed::random(&mut **access.entropy());
+        let mut wrapped = access.wrap_with(access.providers(), data.seed()).await;
+        if wrapped.as_ref().is_err_and(AccessError::is_key_service)
+            && let Some((spare, wrap)) = access.take_spare(chain.head())
+        {
+            (data, wrapped) = (spare, Ok(wrap));
+        }
+        let seed = access.store_wrapped_seed(data.seed(), wrapped).await?;
         access.add_seed(data.seed().clone());
         Ok(WriterKeys { data, seed, made_boot_ms, committed: AtomicBool::new(false) })
     }

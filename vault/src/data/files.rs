@@ -115,7 +115,7 @@ impl Vault {
         }
         self.chain().check_head().await?;
         self.prepare_to_write().await?;
-        let (round, keys) = (self.round(), WriterKeys::create(self.access()).await?);
+        let (round, keys) = (self.round(), WriterKeys::create(self.chain()).await?);
         let object = self.upload_files(node, &keys).await?;
         let draft = |chain: &Chain| {
             let reason = lost.as_ref().map_or("", |_| ", since the last version is damaged");

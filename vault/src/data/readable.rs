@@ -10,7 +10,7 @@ use crate::chain::access::{Access, AccessError};
 use crate::chain::draft::Draft;
 use crate::chain::{Chain, ChainError};
 use crate::data::vault::Vault;
-use crate::format::keys::{KeyName, Keyring, ServiceError};
+use crate::format::keys::{KeyName, Keyring, ProviderKind, ServiceError};
 use crate::format::{ClearError, MAX_CLEAR_BYTES, ROOT_NAME, SeedId, decode_root, encode_root};
 use crate::proto::action::Kind;
 use crate::proto::{Seed, SeedKind};
@@ -70,7 +70,7 @@ impl Vault {
         });
         let now_ms = access.clock().boot_ms();
         let is_recent = |last_ms| (0..FULL_CHECK_EVERY_MS).contains(&(now_ms - last_ms));
-        let is_full = !self.key_checks.full_check_ms.is_some_and(is_recent);
+        let is_full = !self.writer().key_checks.full_check_ms.is_some_and(is_recent);
         let was_known = is_known_key(self.chain(), &first);
         let (mut added, mut locked) = (BTreeMap::new(), BTreeSet::new());
         for (seed, lack) in self.lacking_seeds(&first, held, is_full).await? {
@@ -110,13 +110,38 @@ impl Vault {
         let is_new = repair.wrapped > 0 && !was_known && is_known_key(self.chain(), &first);
         repair.new_first_key = is_new.then(|| first.clone());
         repair.first_key = repair.kms_failure.is_none().then_some(first);
+        let checks = &mut self.writer().key_checks;
         if is_full && repair.kms_failure.is_none() {
-            self.key_checks = KeyChecks { full_check_ms: Some(now_ms), locked };
+            *checks = KeyChecks { full_check_ms: Some(now_ms), locked };
         } else {
-            self.key_checks.locked.retain(|seed| !added.contains_key(seed));
-            self.key_checks.locked.extend(locked);
+            checks.locked.retain(|seed| !added.contains_key(seed));
+            checks.locked.extend(locked);
         }
         Ok(repair)
+    }
+
+    /// Does in advance what the next backup or log epoch would need the KMS for: opens the data
+    /// seeds that they read, and has spare seeds wrapped.
+    ///
+    /// # Errors
+    /// The store or the KMS fails.
+    #[crate::boxed]
+    pub async fn prepare_for_kms_outage(&self) -> Result<(), AccessError> {
+        let access = self.access();
+        if access.providers().first_name().kind != ProviderKind::Kms {
+            return Ok(());
+        }
+        access.renew_spares().await?;
+        let needed = needed_by_next_backup(self.chain()).into_iter();
+        for id in Vec::from_iter(needed.flat_map(|id| SeedId::from_bytes(id))) {
+            match access.ensure_seed(id).await {
+                Err(AccessError::Store(error)) if error.is_temporary() => return Err(error.into()),
+                Err(error) if error.is_key_service() => return Err(error),
+                // The next backup stores again what lies under a seed that does not open.
+                Ok(()) | Err(_) => {}
+            }
+        }
+        Ok(())
     }
 
     /// Like [`Vault::ensure_readable`], but does nothing unless the vault lists a configured key. A
@@ -138,13 +163,13 @@ impl Vault {
     /// The seeds that lack a wrap. Those that were found locked count only in a full check, or if
     /// they are `held` or another writer has wrapped them by now.
     async fn lacking_seeds(
-        &mut self,
+        &self,
         first: &KeyName,
         held: &Keyring,
         is_full: bool,
     ) -> Result<Vec<(Seed, Lack)>, StoreError> {
         let seeds = self.head().seeds.clone();
-        self.key_checks.locked.retain(|id| {
+        self.writer().key_checks.locked.retain(|id| {
             let is_listed = |seed: &Seed| seed.wraps.iter().any(|wrap| first.has_made(wrap));
             seeds.iter().any(|seed| seed.seed_id == id && !is_listed(seed))
         });
@@ -152,7 +177,7 @@ impl Vault {
         let is_due = |seed: &&Seed| {
             let is_held =
                 SeedId::from_bytes(&seed.seed_id).is_ok_and(|id| held.seed(&id).is_some());
-            let is_locked = self.key_checks.locked.contains(&seed.seed_id);
+            let is_locked = self.writer().key_checks.locked.contains(&seed.seed_id);
             !seed.wraps.is_empty() && (is_full || is_held || !is_locked)
         };
         let due = Vec::from_iter(seeds.iter().filter(is_due));
@@ -289,7 +314,7 @@ impl Vault {
     }
 }
 
-/// The data seeds of the newest snapshot and of the log's newest epoch.
+/// The data seeds of the newest snapshot, of the nodes' files and of the log's newest epoch.
 fn needed_by_next_backup(chain: &Chain) -> BTreeSet<&Bytes> {
     let live = chain.state().live().filter(|(_, stored)| stored.object.pack.is_none());
     let epoch = chain.head().log_epochs().last().map(|epoch| &epoch.data_seed_id);

@@ -19,7 +19,7 @@ use crate::store::Store;
 use crate::store::doctor::probe_collision;
 use bytes::Bytes;
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// An open vault. Its view of the chain is as old as the last call that read the chain; every write
 /// reads it again first.
@@ -27,7 +27,14 @@ use std::sync::Arc;
 pub struct Vault {
     chain: Chain,
     root: VaultIdentity,
-    keys: Option<WriterKeys>,
+    writer: Arc<Mutex<WriterState>>,
+}
+
+/// What the copies of an open vault have in common, beside their open seeds.
+#[derive(Debug, Default)]
+pub(super) struct WriterState {
+    /// The data seed of the snapshots.
+    keys: Option<Arc<WriterKeys>>,
     store_probed: bool,
     wraps_repaired: bool,
     pub(super) key_checks: KeyChecks,
@@ -39,8 +46,19 @@ const COMMIT_ATTEMPTS: u32 = 16;
 impl Vault {
     pub(crate) fn from_chain(chain: Chain, root: VaultIdentity) -> Vault {
         chain.access().adopt_recipient(chain.head());
-        let key_checks = KeyChecks::default();
-        Vault { chain, root, keys: None, store_probed: false, wraps_repaired: false, key_checks }
+        Vault { chain, root, writer: Arc::default() }
+    }
+
+    /// A copy that reads and writes through `store`, another connection to the same place. It has
+    /// its own view of the chain, and shares the keys. Making it needs no request.
+    #[must_use]
+    pub fn copy_through(&self, store: &Store) -> Vault {
+        let chain = self.chain.through(store.with_own_account());
+        Vault { chain, root: self.root.clone(), writer: self.writer.clone() }
+    }
+
+    pub(super) fn writer(&self) -> MutexGuard<'_, WriterState> {
+        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The chain as last read.
@@ -118,19 +136,23 @@ impl Vault {
         // After a round's time limit, a rewrap by another process may be the reason why they are
         // missing.
         let in_time = Round::begin(began_ms).may_attempt(self.access().clock().boot_ms());
-        self.wraps_repaired |= in_time;
+        self.writer().wraps_repaired |= in_time;
         options.damaged.extend(objects_without_seed(&self.chain, &gone).filter(|_| in_time));
-        let is_usable =
-            |keys: &WriterKeys| keys.is_usable(&self.chain) && !gone.contains(&keys.seed().seed_id);
-        if !self.keys.as_ref().is_some_and(is_usable) {
-            self.keys = Some(WriterKeys::create(self.access()).await?);
-        }
-        let Some(keys) = &self.keys else { return Err(ChainError::ReadOnly.into()) };
+        let is_usable = |keys: &Arc<WriterKeys>| {
+            keys.is_usable(&self.chain) && !gone.contains(&keys.seed().seed_id)
+        };
+        let usable = self.writer().keys.clone().filter(is_usable);
+        let keys = match usable {
+            Some(keys) => keys,
+            None => Arc::new(WriterKeys::create(&self.chain).await?),
+        };
+        self.writer().keys = Some(keys.clone());
         // The right key still opens these, so they are stored again without counting as lost.
-        let locked = objects_without_seed(&self.chain, &self.key_checks.locked);
+        let locked = self.writer().key_checks.locked.clone();
+        let locked = objects_without_seed(&self.chain, &locked);
         let locked = BTreeSet::from_iter(locked.filter(|id| !options.damaged.contains(id)));
         options.damaged.extend(&locked);
-        let mut outcome = take(&mut self.chain, keys, source, &options).await?;
+        let mut outcome = take(&mut self.chain, &keys, source, &options).await?;
         if let Outcome::Committed(summary) = &mut outcome {
             summary
                 .findings
@@ -142,12 +164,13 @@ impl Vault {
     /// All seeds the first time. Later those that the next snapshot may need: this process has them
     /// in memory, and would not notice the loss of their wraps.
     fn seeds_to_check(&self) -> Vec<Seed> {
-        let (listed, own) = (&self.head().seeds, self.keys.as_ref().map(WriterKeys::seed));
+        let writer = self.writer();
+        let (listed, own) = (&self.head().seeds, writer.keys.as_deref().map(WriterKeys::seed));
         let live = self.chain.state().live().filter(|(_, one)| one.object.pack.is_none());
         let live = live.map(|(_, one)| &one.object.data_seed_id);
         let needed: BTreeSet<&Bytes> = live.chain(own.map(|own| &own.seed_id)).collect();
         let unlisted = own.filter(|own| listed.iter().all(|seed| seed.seed_id != own.seed_id));
-        let is_due = |seed: &&Seed| !self.wraps_repaired || needed.contains(&seed.seed_id);
+        let is_due = |seed: &&Seed| !writer.wraps_repaired || needed.contains(&seed.seed_id);
         listed.iter().filter(is_due).chain(unlisted).cloned().collect()
     }
 
@@ -321,15 +344,15 @@ impl Vault {
     }
 
     /// Makes the next snapshot create a new data seed.
-    pub(crate) fn drop_writer_keys(&mut self) {
-        self.keys = None;
+    pub(crate) fn drop_writer_keys(&self) {
+        self.writer().keys = None;
     }
 
     /// Checks that this version may write to this chain and, at the first write of a process, that
     /// the store refuses to create an object whose name exists.
     pub(crate) async fn prepare_to_write(&mut self) -> Result<(), ChainError> {
         self.chain.check_writable()?;
-        if self.store_probed {
+        if self.writer().store_probed {
             return Ok(());
         }
         let access = self.access();
@@ -338,7 +361,7 @@ impl Vault {
             let address = access.store().address().to_owned();
             return Err(ChainError::UnsafeStore { address });
         }
-        self.store_probed = true;
+        self.writer().store_probed = true;
         Ok(())
     }
 }

@@ -2,11 +2,11 @@
 
 use super::Worker;
 use crate::report::metrics::{gauge, seconds};
+use holdfast_vault::Vault;
 
 impl Worker {
     /// Counts the snapshots, and shows a newest one that another process has stored.
-    pub(super) fn read_catalogue(&self) {
-        let Some(vault) = &self.vault else { return };
+    pub(super) fn read_catalogue(&self, vault: &Vault) {
         let (metrics, catalogue) = (&self.context.metrics, vault.chain().catalogue());
         if let (false, Some(latest)) = (metrics.recovery_point.is_known(), catalogue.latest()) {
             metrics.recovery_point.set(seconds(latest.taken_ms));

@@ -24,7 +24,7 @@ use std::error::Error;
 type Proof = Result<DrillReport, Box<dyn Error>>;
 
 impl Worker {
-    pub(super) async fn drill(&mut self) -> JobResult {
+    pub(super) async fn drill(&self) -> JobResult {
         let (context, mut target) = (self.context.clone(), DrillTarget::Newest);
         let report = self.prove_all(&mut target).await;
         let now_ms = SystemClock.now_ms();
@@ -61,9 +61,8 @@ impl Worker {
         let config = self.context.config.drill.as_ref().ok_or("no drill is configured")?;
         // The first drill follows the first round, and needs the keys among the files.
         files::wait_for_first(&self.context).await;
-        // The vault is opened again, because the drill must also prove that the configured keys
-        // open its seeds.
-        let mut vault = self.context.open_vault().await?;
+        // The drill must also prove that the configured keys open the vault.
+        let mut vault = self.context.vault.open_cold().await?;
         if vault.chain().catalogue().is_empty() {
             return Err("the vault holds no snapshot yet".into());
         }

@@ -20,7 +20,7 @@ use crate::report::alarm::{Alarm, AlarmId};
 use crate::report::metrics::seconds;
 use crate::report::state::AgentState;
 use crate::snapshot::{MemberSnapshot, Round, RoundError, RoundReport};
-use crate::vaults;
+use crate::vaults::{self, OpenError};
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::keys::Keyring;
 use holdfast_vault::vault::Vault;
@@ -43,25 +43,24 @@ impl Worker {
     /// Adds the wraps that could not be made while the key service was away, and checks the relief
     /// chains of earlier processes.
     pub(super) async fn add_missing_wraps(&mut self) -> JobResult {
-        let error = match self.opened().await {
-            // If the key service is still away, the existing alarm says so.
-            Err(error) => Some(error.to_string()),
-            Ok(_) => {
-                let missing = self.rewrap_open_vaults().await;
-                let listing = self.list_relief_chains(SystemClock.now_ms()).await;
-                self.check_relief_chains(listing, None).await;
-                // Restores ask about the relief chain until a round has marked it.
-                if missing.is_empty() && self.keyless.earlier.has_unmarked {
-                    self.link.round_wanted.notify_one();
-                }
-                let locked = self.keyless.earlier.alarm();
-                let error = missing.first().map(|alarm| alarm.text.clone());
-                let is_about_wraps =
-                    |id| matches!(id, AlarmId::RecoveryKeyOnly | AlarmId::LockedReliefChains);
-                self.context.set_alarms(is_about_wraps, missing.into_iter().chain(locked));
-                error
+        let owner = self.context.vault.clone();
+        let rewrap = async |vault: &mut Vault| {
+            let missing = self.rewrap_open_vaults(vault).await;
+            let listing = self.keyless.earlier.list(vault, SystemClock.now_ms()).await;
+            self.check_relief_chains(vault, listing, None).await;
+            // Restores ask about the relief chain until a round has marked it.
+            if missing.is_empty() && self.keyless.earlier.has_unmarked {
+                self.link.round_wanted.notify_one();
             }
+            let locked = self.keyless.earlier.alarm();
+            let error = missing.first().map(|alarm| alarm.text.clone());
+            let is_about_wraps =
+                |id| matches!(id, AlarmId::RecoveryKeyOnly | AlarmId::LockedReliefChains);
+            self.context.set_alarms(is_about_wraps, missing.into_iter().chain(locked));
+            Ok::<_, OpenError>(error)
         };
+        // If the key service is still away, the existing alarm says so.
+        let error = owner.lend(rewrap).await.unwrap_or_else(|error| Some(error.to_string()));
         match &error {
             None => self.context.metrics.done("wraps"),
             Some(error) => {
@@ -76,27 +75,23 @@ impl Worker {
         JobResult { job: Job::Rewrap, ending, report: None, error }
     }
 
-    pub(super) async fn list_relief_chains(&self, now_ms: i64) -> Option<Listing> {
-        self.keyless.earlier.list(self.vault.as_ref()?, now_ms).await
-    }
-
     pub(super) async fn check_relief_chains(
         &mut self,
+        vault: &mut Vault,
         listing: Option<Listing>,
         round: Option<LaterRound<'_>>,
     ) {
         let Keyless { earlier, relief, .. } = &mut self.keyless;
-        if let Some((vault, listing)) = self.vault.as_mut().zip(listing) {
+        if let Some(listing) = listing {
             earlier.check(&self.context, (vault, relief.as_ref()), listing, round).await;
         }
     }
 
     /// Adds missing wraps in the vault and the relief chain of this process; gives an alarm for
     /// each in which wraps are still missing.
-    pub(super) async fn rewrap_open_vaults(&mut self) -> Vec<Alarm> {
+    pub(super) async fn rewrap_open_vaults(&mut self, vault: &mut Vault) -> Vec<Alarm> {
         let (mut alarms, mut missing, mut away) = (Vec::new(), 0, false);
-        let Worker { vault, keyless, .. } = self;
-        for vault in [vault.as_mut(), keyless.relief.as_mut()].into_iter().flatten() {
+        for vault in [vault].into_iter().chain(&mut self.keyless.relief) {
             if vault.recovery_only_seeds() == 0 {
                 continue;
             }
@@ -213,7 +208,8 @@ impl Worker {
         self.keep_in_spool(now_ms).await?;
 
         let (config, connect) = (&self.context.config, &self.context.connect);
-        let begun = vaults::begin_relief(config, connect, self.context.witness().as_ref()).await?;
+        let begun =
+            vaults::begin_relief(config, connect, self.context.vault.witness().as_ref()).await?;
         let cluster = begun.access().cluster();
         tracing::warn!(
             %cluster,

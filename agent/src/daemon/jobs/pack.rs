@@ -6,6 +6,7 @@ use crate::log::Role;
 use crate::snapshot::{RoundError, chain_kind};
 use crate::vaults::packing;
 use holdfast_policies::duration::millis;
+use holdfast_vault::Vault;
 use holdfast_vault::log::PackOptions;
 
 impl Worker {
@@ -14,16 +15,16 @@ impl Worker {
         let has_log =
             |head: &holdfast_vault::proto::Commit| head.packs_log && head.revision_log.is_some();
         let has_failed = !self.context.shared.lock().state.pack_failure.is_empty();
-        self.vault.as_ref().is_some_and(|vault| has_log(vault.head()))
+        self.context.vault.last_read().is_some_and(|vault| has_log(vault.head()))
             && (stored || has_failed || self.link.role() != Role::Standby)
     }
 
-    pub(super) async fn pack(&mut self) -> JobResult {
+    pub(super) async fn pack(&self) -> JobResult {
         let context = self.context.clone();
         let wait_ms = millis(context.config.timings.pack_after);
         let options = PackOptions { wait_ms, ..packing::options(Some(&context.config.vault)) };
-        let packed =
-            async { Ok::<_, RoundError>(self.opened().await?.pack(&options).await?) }.await;
+        let pack = async |vault: &mut Vault| Ok::<_, RoundError>(vault.pack(&options).await?);
+        let packed = context.vault.lend(pack).await;
         let error = packed.as_ref().err().map(ToString::to_string);
         match packed {
             Ok(report) => {

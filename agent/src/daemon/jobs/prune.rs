@@ -8,12 +8,12 @@
 use super::{JobResult, Worker};
 use crate::context::{Context, Tenure};
 use crate::daemon::cycle::{Ending, Job};
-use crate::report::metrics::gauge;
 use crate::snapshot::{RoundError, chain_kind};
 use crate::stores::findings;
 use crate::vaults::manual_prune::UNUSABLE_POLICY;
 use holdfast_policies::prune::Grace;
 use holdfast_restore::evidence::damaged_objects;
+use holdfast_vault::Vault;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::nodes::Policy;
@@ -40,11 +40,10 @@ impl Worker {
     }
 
     #[holdfast_vault::boxed(?Send)]
-    pub(super) async fn prune(&mut self) -> JobResult {
+    pub(super) async fn prune(&self) -> JobResult {
         let now_ms = SystemClock.now_ms();
         let context = self.context.clone();
-        let pruning = async {
-            let vault = self.opened().await?;
+        let prune = async |vault: &mut Vault| {
             vault.refresh().await?;
             let nodes = context.read_nodes(vault.access()).await.map_err(ChainError::from)?;
             let options = prune_options(&context, &nodes.policy(vault.head()), now_ms);
@@ -70,7 +69,7 @@ impl Worker {
             }
             Ok(Pruned::Done { report: Box::new(report), orphans: options.orphans })
         };
-        let pruned = pruning.await;
+        let pruned = context.vault.lend(prune).await;
         let metrics = &self.context.metrics;
         let (kind, text) = match pruned {
             Ok(Pruned::WithoutPolicy(reason)) => {
@@ -106,9 +105,7 @@ impl Worker {
         }
         metrics.forgotten.inc_by(report.forgotten.len() as u64);
         metrics.swept.inc_by(report.swept as u64);
-        if let Some(vault) = &self.vault {
-            metrics.snapshots.set(gauge(vault.chain().catalogue().entries().count() as u64));
-        }
+        self.context.vault.last_read().inspect(|vault| self.read_catalogue(vault));
         if let Some(now_ms) = orphans_ms {
             self.context.shared.lock().state.last_orphans_ms = now_ms;
         }

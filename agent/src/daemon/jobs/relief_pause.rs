@@ -63,9 +63,13 @@ impl Worker {
         if known.is_none_or(|wait| !(1..=PAUSE_MS).contains(&left_ms(wait))) {
             let (config, connect) = (&self.context.config, &self.context.connect);
             let since_ms = now_ms.saturating_sub(PAUSE_MS);
-            let begun =
-                vaults::reliefs_since(config, connect, self.context.witness().as_ref(), since_ms)
-                    .await?;
+            let begun = vaults::reliefs_since(
+                config,
+                connect,
+                self.context.vault.witness().as_ref(),
+                since_ms,
+            )
+            .await?;
             self.keyless.wait = must_wait(&begun, now_ms);
         }
         Ok(self.keyless.wait.clone())

@@ -27,7 +27,9 @@ impl Worker {
         let now_ms = SystemClock.now_ms();
         self.context.shared.lock().state.last_started_ms = now_ms;
         self.context.metrics.read_certificates(&self.context.config.etcd);
-        let report = match self.round_with_keys(now_ms).await {
+        let owner = self.context.vault.clone();
+        let report = match owner.lend(async |vault| self.round_with_keys(vault, now_ms).await).await
+        {
             Err(error) => match error.key_service() {
                 Some(away) => self.round_without_key_service(&away, now_ms).await,
                 None => Err(error),
@@ -49,9 +51,9 @@ impl Worker {
             Err(error) => {
                 if let RoundError::Verify(error) = &error
                     && let Some(number) = error.damaged_snapshot()
-                    && let Some(vault) = &mut self.vault
+                    && let Some(mut vault) = owner.last_read()
                 {
-                    let found = damage::search(vault, number).await;
+                    let found = damage::search(&mut vault, number).await;
                     let is_known = found.is_ok();
                     self.record_search(number, found);
                     if is_known {
@@ -71,9 +73,12 @@ impl Worker {
     /// Runs a round into the cluster's own chain. Then adds the wraps that are missing since the
     /// key service was away, and checks the relief chains of earlier processes.
     #[holdfast_vault::boxed(?Send)]
-    pub(super) async fn round_with_keys(&mut self, now_ms: i64) -> Result<RoundReport, RoundError> {
+    async fn round_with_keys(
+        &mut self,
+        vault: &mut Vault,
+        now_ms: i64,
+    ) -> Result<RoundReport, RoundError> {
         let context = self.context.clone();
-        let vault = self.opened().await?;
         vault.refresh().await?;
         let newest = vault.chain().catalogue().latest().map_or(0, |newest| newest.number);
         if let Err(error) = findings::examine(&context, vault, newest).await {
@@ -81,10 +86,8 @@ impl Worker {
             tracing::warn!(%error, "Cannot read what drills and other agents have found.");
         }
         // Also on standby, because a prune or a pack may follow.
-        self.check_kms_of_key_file()?;
-        let vault = self.vault.as_mut().expect("the vault was opened above");
-        context.ensure_readable(vault).await.map_err(RoundError::of_opening)?;
-        if let Some(report) = self.left_to_active_agent().await? {
+        context.vault.ensure_readable(vault).await.map_err(RoundError::of_opening)?;
+        if let Some(report) = self.left_to_active_agent(vault) {
             return Ok(report);
         }
         let takes_over = self.request == Some(RoundRequest::TakeOver);
@@ -92,10 +95,9 @@ impl Worker {
         if self.request.is_some() {
             self.keyless.earlier.expire();
         }
-        let listing = self.list_relief_chains(now_ms).await;
-        let state = self.mark_unverified();
-        let Worker { context, vault, keyless, link, checksums, .. } = self;
-        let vault = vault.as_mut().expect("the vault was opened above");
+        let listing = self.keyless.earlier.list(vault, now_ms).await;
+        let state = self.mark_unverified(vault);
+        let Worker { context, keyless, link, checksums, .. } = self;
         let mut round = Round::new(context, link, checksums, state, now_ms);
         round.takes_over = takes_over;
         round.is_for_reclaim = is_for_reclaim;
@@ -110,9 +112,9 @@ impl Worker {
         keyless.waiting = None;
         context.metrics.waiting.set(0.0);
         self.clear_unverified();
-        report.alarms.extend(self.rewrap_open_vaults().await);
+        report.alarms.extend(self.rewrap_open_vaults(vault).await);
         let round = LaterRound { report: &mut report, is_confirmed, takes_over };
-        self.check_relief_chains(listing, Some(round)).await;
+        self.check_relief_chains(vault, listing, Some(round)).await;
         report.alarms.extend(self.keyless.earlier.alarms());
         let (agent, at) = (self.context.shared.lock().state.agent_id, Stamp::time(now_ms));
         let passed =
@@ -123,7 +125,7 @@ impl Worker {
 
     /// An agent on standby takes no snapshot as long as the active one keeps the schedule. Only
     /// a round of its own ends its alarms.
-    async fn left_to_active_agent(&mut self) -> Result<Option<RoundReport>, RoundError> {
+    fn left_to_active_agent(&self, vault: &Vault) -> Option<RoundReport> {
         let has_problems = {
             let current = self.context.shared.lock();
             !current.damaged.is_empty()
@@ -136,10 +138,9 @@ impl Worker {
         let waits =
             self.link.role() == Role::Standby || *self.link.has_writer_without_lease.borrow();
         if has_problems || self.request.is_some() || !waits {
-            return Ok(None);
+            return None;
         }
         let (rounds, now) = (self.context.rounds(), Timestamp::now());
-        let vault = self.opened().await?;
         let entry = vault
             .chain()
             .catalogue()
@@ -147,10 +148,10 @@ impl Worker {
             .filter(|entry| keeps_schedule(entry.taken_ms, &rounds, now))
             .cloned();
         self.context.metrics.store_reachable.set(1);
-        Ok(entry.map(|entry| RoundReport { entry, ..RoundReport::default() }))
+        entry.map(|entry| RoundReport { entry, ..RoundReport::default() })
     }
 
-    fn round_done(&mut self, mut report: RoundReport, now_ms: i64) -> JobResult {
+    fn round_done(&self, mut report: RoundReport, now_ms: i64) -> JobResult {
         let loss = self.context.shared.lock().state.unreported_loss.clone();
         let loss = loss.map(|text| Alarm::new(AlarmId::SnapshotFinding, text));
         report.alarms.extend(loss.filter(|alarm| !report.alarms.contains(alarm)));
@@ -164,10 +165,7 @@ impl Worker {
         metrics.live_bytes.set(gauge(entry.live_bytes));
         metrics.stream_bytes.set(gauge(report.stream_bytes));
         metrics.failures_in_a_row.set(0);
-
-        if let Some(vault) = &self.vault {
-            metrics.snapshots.set(gauge(vault.chain().catalogue().entries().count() as u64));
-        }
+        self.context.vault.last_read().inspect(|vault| self.read_catalogue(vault));
         if report.stored {
             metrics.uploaded_bytes.set(gauge(entry.uploaded_bytes));
             metrics.uploaded_bytes_total.inc_by(entry.uploaded_bytes);

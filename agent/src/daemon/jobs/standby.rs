@@ -25,7 +25,8 @@ impl Worker {
                 || warnings.any(|found| found.outcome == Outcome::Failed)
         };
         let is_standby = self.link.role() == Role::Standby;
-        let Some(vault) = self.vault.as_ref().filter(|_| is_standby && !has_doubt) else {
+        let Some(vault) = self.context.vault.last_read().filter(|_| is_standby && !has_doubt)
+        else {
             return false;
         };
         let hint = vault.store().head(&vault.access().names().hint()).await;
@@ -35,16 +36,17 @@ impl Worker {
 
     /// How the scheduled drill ends if it is left to another agent. An agent's first drill proves
     /// its own configuration, and only its own drill ends its failure.
-    pub(super) async fn drill_elsewhere(&mut self) -> Option<Ending> {
+    pub(super) async fn drill_elsewhere(&self) -> Option<Ending> {
         let context = self.context.clone();
         let config = context.config.drill.as_ref()?;
         let last_ms = {
             let state = &context.shared.lock().state;
             Some(state.last_drill_ms).filter(|ms| *ms > 0 && state.drill_failure.is_none())?
         };
-        let is_standby = self.link.role() == Role::Standby;
-        let vault = self.vault.as_mut().filter(|_| is_standby)?;
-        vault.refresh().await.ok()?;
+        if self.link.role() != Role::Standby {
+            return None;
+        }
+        let vault = context.vault.current().await.ok()?;
         findings::learn(&context, vault.chain()).await.ok()?;
         let evidence = context.shared.lock().seen.evidence.clone();
         let turn = Turn {

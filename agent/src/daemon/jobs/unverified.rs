@@ -7,11 +7,12 @@
 
 use super::Worker;
 use crate::report::state::AgentState;
+use holdfast_vault::Vault;
 
 impl Worker {
     /// Marks what this round will store as unverified. Gives the state before that.
-    pub(super) fn mark_unverified(&self) -> AgentState {
-        let next = self.vault.as_ref().map_or(0, |vault| vault.head().number).saturating_add(1);
+    pub(super) fn mark_unverified(&self, vault: &Vault) -> AgentState {
+        let next = vault.head().number.saturating_add(1);
         let mut current = self.context.shared.lock();
         let earlier = current.state.clone();
         current.state.unverified_from.get_or_insert(next);

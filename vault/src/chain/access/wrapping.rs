@@ -22,18 +22,27 @@ impl Access {
         providers: &Providers,
         seed: &Seed,
     ) -> Result<WrapRef, AccessError> {
+        self.put_wrap(seed, &self.wrap_with(providers, seed).await?).await
+    }
+
+    /// Wraps a seed under the first of `providers`, and proves that the wrap opens.
+    #[crate::boxed]
+    pub(crate) async fn wrap_with(
+        &self,
+        providers: &Providers,
+        seed: &Seed,
+    ) -> Result<SealedWrap, AccessError> {
         let new = match providers.is_recovery_only() {
             true => NewWrap::for_recovery(&mut **self.entropy()),
             false => NewWrap::random(&mut **self.entropy()),
         };
         let now_ms = self.clock.now_ms();
         let wrapped = providers.wrap(seed, self.owner(), self.unsealed, now_ms, new).await?;
-        let reference = self.put_wrap(seed, &wrapped).await?;
         let opened = providers.open_bytes(&wrapped.bytes, seed.id(), self.owner(), self.unsealed);
         if opened.await?.seed.secret() != seed.secret() {
             return Err(AccessError::WrapMismatch { seed: seed.id() });
         }
-        Ok(reference)
+        Ok(wrapped)
     }
 
     /// Wraps a seed for the recovery key, stores the wrap and reads it back. It is not opened: that
@@ -65,10 +74,19 @@ impl Access {
     /// one, and returns the seed's entry for a commit. If the key service is unreachable, the seed
     /// is wrapped for the recovery key only; a rewrap adds the other wrap.
     pub(crate) async fn store_seed(&self, seed: &Seed) -> Result<crate::proto::Seed, AccessError> {
+        self.store_wrapped_seed(seed, self.wrap_with(&self.providers, seed).await).await
+    }
+
+    /// Like [`Access::store_seed`], after the first provider was asked and has given `wrapped`.
+    pub(crate) async fn store_wrapped_seed(
+        &self,
+        seed: &Seed,
+        wrapped: Result<SealedWrap, AccessError>,
+    ) -> Result<crate::proto::Seed, AccessError> {
         let mut wraps = Vec::new();
         let recipient = self.recipient();
-        match (self.store_wrap(seed).await, recipient) {
-            (Ok(wrap), _) => wraps.push(wrap),
+        match (wrapped, recipient) {
+            (Ok(wrapped), _) => wraps.push(self.put_wrap(seed, &wrapped).await?),
             (Err(error), Some(recipient)) if error.is_key_service() => {
                 let (seed, key) = (seed.id(), recipient.key_id());
                 tracing::warn!(

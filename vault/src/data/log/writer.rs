@@ -65,7 +65,7 @@ impl Vault {
         has_room(self.chain())?;
         self.prepare_to_write().await?;
         let (round, access) = (self.round(), self.access().clone());
-        let keys = WriterKeys::create(&access).await?;
+        let keys = WriterKeys::create(self.chain()).await?;
         let clocks = access.clocks_by_wrap(keys.seed()).await;
         let host = clocks.map_or_else(|| new.host.clone(), |clocks| with_skew(&new.host, clocks));
         // A store that was rolled back may have objects of epochs that its chain does not know.
@@ -158,6 +158,11 @@ impl LogWriter {
     /// The position of the last object that it sealed; number 0 before the first.
     pub fn last(&self) -> &LogPosition {
         &self.last
+    }
+
+    /// The keys with which it seals.
+    pub fn access(&self) -> &Arc<Access> {
+        &self.access
     }
 
     /// Goes on with the times of the lineage's last object.

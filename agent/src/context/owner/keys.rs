@@ -4,31 +4,54 @@
 //! that does not open it gets no data key, although the agent could still write with the keys in
 //! its memory.
 
-use super::Context;
+use super::VaultOwner;
 use crate::report::hooks;
-use crate::vaults::{self, OpenError};
+use crate::vaults::{self, KeyFileDigest, OpenError};
 use holdfast_policies::health::{Check, Observation, Stamp, Subject};
 use holdfast_vault::Vault;
 use holdfast_vault::format::SeedId;
-use holdfast_vault::keys::{KeyName, Keyring};
+use holdfast_vault::keys::{KeyName, ProviderKind};
 use holdfast_vault::readable::KeyRepair;
 
-impl Context {
+impl VaultOwner {
     /// Writes the root and the wraps that the vault lacks.
     ///
     /// # Errors
     /// A new backup would not open with the key file.
-    #[holdfast_vault::boxed(?Send)]
     pub(crate) async fn ensure_readable(&self, vault: &mut Vault) -> Result<KeyRepair, OpenError> {
+        self.check_kms_of_key_file(vault)?;
+        self.repair_keys(vault).await
+    }
+
+    /// Keeps a daemon able to write while the KMS is down, also one on standby. Never ends.
+    pub(crate) async fn prepare_for_kms_outages(&self) {
+        let mut commits = self.commits();
+        loop {
+            let Some(vault) = self.last_read() else {
+                let _ = commits.changed().await;
+                continue;
+            };
+            if let Err(error) = vault.prepare_for_kms_outage().await {
+                tracing::debug!(%error, "Cannot open and wrap data keys in advance.");
+                tokio::time::sleep(self.config.timings.findings_poll).await;
+            } else {
+                drop(vault);
+                let _ = commits.changed().await;
+            }
+        }
+    }
+
+    #[holdfast_vault::boxed(?Send)]
+    pub(super) async fn repair_keys(&self, vault: &mut Vault) -> Result<KeyRepair, OpenError> {
         let is_first_in_file = self.check_key_file(vault)?;
-        let held = self.hold_seeds(vault);
-        let repair =
-            vault.ensure_readable(&held).await.map_err(holdfast_vault::VaultError::from)?;
+        self.adopt(vault);
+        let held = self.held().data_keys.clone();
+        let repair = vault.ensure_readable(&held).await?;
         let in_use = vault.head().seeds.iter().filter(|seed| !seed.wraps.is_empty());
         let in_use = Vec::from_iter(in_use.flat_map(|seed| SeedId::from_bytes(&seed.seed_id)));
         // A seed that another thread has added meanwhile may be newer than this head.
         let is_new = |id: &SeedId| held.data(id).is_none() && held.index(id).is_none();
-        self.shared.lock().seeds.retain(|id| in_use.contains(id) || is_new(id));
+        self.held().data_keys.retain(|id| in_use.contains(id) || is_new(id));
         if let Some(key) = self.note_first_key(&repair, is_first_in_file) {
             let text = format!(
                 "the first key is now {key}, and opens the vault from now on. If nobody has \
@@ -65,12 +88,20 @@ impl Context {
         is_new.then_some(key)
     }
 
-    /// Keeps a vault's open seeds for all threads, and gives all that the process holds. If the
-    /// store loses their wraps, these are the only copies.
-    pub(crate) fn hold_seeds(&self, vault: &Vault) -> Keyring {
-        let held = &mut self.shared.lock().seeds;
-        held.extend_from(&vault.access().keyring());
-        held.clone()
+    /// Fails if a changed key file has not opened the vault, and only the name of a KMS says that
+    /// it has the same key.
+    fn check_kms_of_key_file(&self, vault: &Vault) -> Result<(), OpenError> {
+        let present = KeyFileDigest::of(&self.config.vault);
+        if vault.access().providers().first_name().kind != ProviderKind::Kms
+            || self.held().opening.as_ref().is_some_and(|opening| opening.key_file == present)
+        {
+            return Ok(());
+        }
+        let path = self.config.vault.encryption_config.clone().unwrap_or_default();
+        let reason = "the key file was changed, and none of its keys has opened the vault since. \
+                      Check the endpoint of its KMS, and that the plugin runs"
+            .to_owned();
+        Err(OpenError::Keys { path, reason })
     }
 
     /// Fails if the key file no longer has the key under which `vault` wraps its seeds. `true`:
