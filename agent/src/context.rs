@@ -8,11 +8,11 @@ pub use owner::VaultOwner;
 
 use crate::config::Config;
 use crate::etcd::failures::FailedMember;
-use crate::report::alarm::{Alarm, AlarmId};
+use crate::report::attempts::Attempts;
 use crate::report::health::Problem;
-use crate::report::hooks::HookStatus;
+use crate::report::hooks::{Audience, HookStatus, Receivers};
 use crate::report::metrics::Metrics;
-use crate::report::outage::{self, Outage, Part};
+use crate::report::problems::{Alarm, Kind};
 use crate::report::shared::Shared;
 use crate::report::state::{AgentState, RunHistory, StateError};
 use crate::report::status::{self, Plan};
@@ -37,6 +37,8 @@ pub struct Context {
     pub shared: Arc<Shared>,
     /// The open vault and its keys.
     pub vault: VaultOwner,
+    /// The receivers of its hooks.
+    pub(crate) receivers: Receivers,
 }
 
 impl Context {
@@ -46,7 +48,8 @@ impl Context {
         metrics.restore(&state);
         let shared = Arc::new(Shared::new(state, Timestamp::now()));
         let vault = VaultOwner::new(config.clone(), connect.clone(), shared.clone());
-        Context { config, machine: machine.into(), connect, metrics, shared, vault }
+        let receivers = Receivers::of(&config);
+        Context { config, machine: machine.into(), connect, metrics, shared, vault, receivers }
     }
 
     /// The schedule of rounds on this machine.
@@ -63,13 +66,11 @@ impl Context {
     /// Replaces the alarms whose causes were looked for by those that were found.
     pub(crate) fn set_alarms(
         &self,
-        was_examined: impl Fn(AlarmId) -> bool,
+        was_examined: impl Fn(Kind) -> bool,
         found: impl IntoIterator<Item = Alarm>,
     ) {
-        let mut current = self.shared.lock();
         let log = |alarm: &Alarm| tracing::error!(alarm = alarm.text, "Raised an alarm.");
-        current.state.alarms.replace(was_examined, found.into_iter().inspect(log));
-        self.metrics.show(&current.health().verdict(&self.rounds(), Timestamp::now()));
+        self.shared.lock().state.problems.replace(was_examined, found.into_iter().inspect(log));
         self.shared.changed.notify_one();
     }
 
@@ -96,19 +97,38 @@ impl Context {
         problem
     }
 
-    /// `part` says what does not work.
-    pub(crate) fn outage(&self, part: impl Into<String>) -> Outage<'_> {
-        Outage::new(&self.shared, part, self.config.timings.outage_after)
+    /// Begins the attempts of a duty whose lasting failure is this problem.
+    pub(crate) fn attempts(&self, kind: Kind, subject: &str) -> Attempts<'_> {
+        Attempts::new(&self.shared, kind, subject, self.config.timings.outage_after)
     }
 
-    /// Records that a part works.
-    pub(crate) fn works(&self, part: Part) {
-        outage::works(&self.shared, part);
+    /// Whether the agent has a problem of this kind.
+    pub(crate) fn has_problem(&self, kind: Kind) -> bool {
+        self.shared.lock().state.problems.has(kind)
     }
 
-    /// Whether an outage of the last run waits for this part to work.
-    pub(crate) fn is_unproven(&self, part: Part) -> bool {
-        self.shared.lock().unproven.contains(&part)
+    /// For a daemon that starts: the problems of the duties that it still has count again.
+    pub(crate) fn resume_problems(&self) {
+        let (config, locked) = (&self.config, self.config.vault.locked_stores());
+        self.shared.lock().state.problems.resume(|kind, subject| match kind {
+            Kind::LogStart
+            | Kind::LogTakeover
+            | Kind::LogWithoutLease
+            | Kind::LogWatch
+            | Kind::LogUpload
+            | Kind::LogChain => config.revision_log.is_none(),
+            Kind::ReplicaCopy | Kind::ReplicaLog | Kind::ReplicaLoss => {
+                config.vault.replicas.iter().all(|replica| replica != subject)
+            }
+            Kind::ObjectLocks | Kind::HiddenObjects => {
+                locked.iter().all(|(_, address)| address.to_string() != subject)
+            }
+            Kind::NodeFiles => config.wanted_files().is_none(),
+            Kind::StoreUnreachable => subject == "log",
+            Kind::HookProgram | Kind::Thread => true,
+            _ => false,
+        });
+        self.shared.set_problem(Kind::Configuration, "", config.prune_obstacle());
     }
 
     /// Takes over the run history and writes the state file.
@@ -136,13 +156,21 @@ impl Context {
         }
     }
 
+    /// For a standby: whether it names a receiver that the log's writer lacks.
+    pub(crate) fn has_own_receivers(&self) -> bool {
+        let now_ms = Timestamp::now().as_millisecond();
+        self.receivers.has_own(&Audience::of(&self.shared.lock(), true, now_ms))
+    }
+
     /// The agent's status as hooks report it.
-    pub(crate) fn hook_status(&self, now: Timestamp) -> HookStatus {
+    pub(crate) fn hook_status(&self, is_standby: bool, now: Timestamp) -> HookStatus {
         let current = self.shared.lock();
         let health = current.health();
         let report = health.evaluate(&self.rounds(), now);
         let after = self.config.hooks.as_ref().map_or(1, |hooks| hooks.after_failures);
         let problems = health.problems_for_hooks(&report, after);
-        HookStatus::of(&current.state, problems, &self.config)
+        let mut status = HookStatus::of(&current.state, problems, &self.config);
+        status.audience = Audience::of(&current, is_standby, now.as_millisecond());
+        status
     }
 }

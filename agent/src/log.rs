@@ -31,7 +31,8 @@ pub(crate) use pacing::pause_if_due;
 use crate::config::{RUN_DATA_DIR, RevisionLogConfig, UNCHECKED, is_start_unchecked, machine};
 use crate::context::Context;
 use crate::etcd::survey::ConnectError;
-use crate::report::outage::Outage;
+use crate::report::attempts::Attempts;
+use crate::report::problems::Kind;
 use crate::stop::Shutdown;
 use crate::vaults::OpenError;
 use holdfast_api::client::ClientError;
@@ -177,7 +178,7 @@ fn spool_folder(state_directory: &Path, cluster: ClusterId) -> PathBuf {
 }
 
 async fn open(context: &Context, config: RevisionLogConfig) -> (Arc<Access>, LogSpool) {
-    let mut outage = context.outage("cannot begin the revision log");
+    let mut attempts = context.attempts(Kind::LogStart, "");
     loop {
         let opened =
             context.vault.current().await.map_err(|error| error.to_string()).and_then(|vault| {
@@ -190,8 +191,11 @@ async fn open(context: &Context, config: RevisionLogConfig) -> (Arc<Access>, Log
                 Ok((vault.access().clone(), spool))
             });
         match opened {
-            Ok(opened) => return opened,
-            Err(error) => outage.failed(error).await,
+            Ok(opened) => {
+                attempts.succeeded();
+                return opened;
+            }
+            Err(error) => attempts.failed(error).await,
         }
     }
 }
@@ -201,21 +205,30 @@ impl Log<'_> {
         self.link.has_writer_without_lease.send_replace(false);
         if self.link.role.send_replace(role) != role {
             tracing::info!(?role, "This agent's part in the revision log has changed.");
+            // A problem from before a restart has no duty in this role that would end it.
+            let ended = match role {
+                Role::Undecided => &[][..],
+                Role::Active => &[Kind::LogWithoutLease],
+                Role::Standby => &[Kind::LogWithoutLease, Kind::LogWatch, Kind::LogChain],
+            };
+            ended.iter().for_each(|kind| self.context.shared.set_problem(*kind, "", None));
         }
         self.context.metrics.log.active.set(i64::from(role == Role::Active));
         if role == Role::Standby {
             self.link.has_rival.send_replace(false);
-            self.context.metrics.log.stand_by();
+            // The writer knows better.
+            self.context.shared.lock().recovery_points_ms.clear();
         }
     }
 
     /// Stands for election and writes the log, again and again.
     async fn serve(&self) {
-        let mut outage = self.context.outage("cannot take over the revision log");
+        let mut attempts = self.context.attempts(Kind::LogTakeover, "");
         let mut patience = Duration::ZERO;
-        while let Some(elected) = self.shutdown.unless(self.campaign(patience, &mut outage)).await {
+        while let Some(elected) = self.shutdown.unless(self.campaign(patience, &mut attempts)).await
+        {
             let ended = match elected {
-                Ok(lease) => self.term(lease, &mut outage).await,
+                Ok(lease) => self.term(lease, &mut attempts).await,
                 Err(error) => Err(error),
             };
             self.set_role(Role::Undecided);
@@ -224,12 +237,12 @@ impl Log<'_> {
             patience = match ended {
                 Err(LogError::Open(_) | LogError::Chain(_)) => {
                     let max = self.context.config.timings.outage_after;
-                    Duration::from_secs(2) + (outage.lasted() / 10).min(max)
+                    Duration::from_secs(2) + (attempts.lasted() / 10).min(max)
                 }
                 _ => Duration::ZERO,
             };
             if let Err(error) = ended {
-                self.shutdown.unless(outage.failed(error)).await;
+                self.shutdown.unless(attempts.failed(error)).await;
             }
         }
     }
@@ -238,7 +251,7 @@ impl Log<'_> {
     async fn campaign(
         &self,
         patience: Duration,
-        outage: &mut Outage<'_>,
+        attempts: &mut Attempts<'_>,
     ) -> Result<election::Lease, LogError> {
         let owner = &self.context.vault;
         let mut commits = owner.commits();
@@ -259,7 +272,7 @@ impl Log<'_> {
             match lease.remaining().await? {
                 // The log would get ahead of the start that the member has to compare with it.
                 None if is_start_unchecked() => {
-                    outage.failed(UNCHECKED).await;
+                    attempts.failed(UNCHECKED).await;
                     continue;
                 }
                 None if self.is_elected(&lease, &mut owner.current().await?).await? => {
@@ -272,7 +285,7 @@ impl Log<'_> {
                     self.set_role(Role::Standby);
                 }
             }
-            outage.ended();
+            attempts.succeeded();
             tokio::time::sleep(election::ASK_EVERY).await;
         }
     }
@@ -281,7 +294,7 @@ impl Log<'_> {
     fn report(&self, incident: Incident) {
         let alarm = incident.alarm();
         self.link.add_incident(incident);
-        self.context.set_alarms(|id| id == alarm.id, [alarm.clone()]);
+        self.context.set_alarms(|kind| kind == alarm.kind, [alarm.clone()]);
         self.context.metrics.log.incidents.inc();
     }
 

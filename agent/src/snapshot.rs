@@ -41,8 +41,8 @@ use crate::context::Context;
 use crate::etcd::contested::Verdict;
 
 use crate::log::{LogLink, Role};
-use crate::report::alarm::Alarm;
 use crate::report::metrics::Metrics;
+use crate::report::problems::Alarm;
 use crate::report::state::AgentState;
 use crate::stop::Stop;
 use crate::vaults::{damage, verify};
@@ -212,7 +212,6 @@ impl<'a> Round<'a> {
     #[holdfast_vault::boxed(?Send)]
     async fn attempt(&self, vault: &mut Vault) -> Result<RoundReport, RoundError> {
         self.timed("store", vault.refresh()).await?;
-        self.metrics.store_reachable.set(1);
         self.forget_settled_refusal(vault);
         let known = vault.head().number;
         let incident = self.link.incident();

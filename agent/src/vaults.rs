@@ -106,6 +106,19 @@ impl From<ChainError> for OpenError {
 }
 
 impl OpenError {
+    /// Whether the store does not answer, or is a folder whose disk is missing.
+    pub(crate) fn is_store_away(&self) -> bool {
+        match self {
+            OpenError::Vault(VaultError::Chain(
+                ChainError::Store(error) | ChainError::Keys(AccessError::Store(error)),
+            )) => !error.is_lost_or_unavailable(),
+            OpenError::Vault(VaultError::Chain(ChainError::Empty { .. }))
+            | OpenError::Store(_)
+            | OpenError::ClusterGone { .. } => true,
+            _ => false,
+        }
+    }
+
     /// The error of the key service, if that is the cause.
     pub(crate) fn key_service(&self) -> Option<&AccessError> {
         match self {

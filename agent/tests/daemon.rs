@@ -107,7 +107,11 @@ async fn a_failed_prune_after_a_stored_snapshot_is_a_warning() {
     assert!(report.stored);
     assert!(report.warnings[0].starts_with("the last prune failed: "), "{:?}", report.warnings);
     let state = AgentState::load(&site.path("state")).unwrap();
-    assert_eq!(state.warnings(), report.warnings[..1], "the warning is in the state file, too");
+    assert_eq!(
+        state.problems.warnings(),
+        report.warnings[..1],
+        "the warning is in the state file, too"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -246,11 +250,11 @@ async fn a_round_is_counted_after_its_results_are_published() {
             std::hint::spin_loop();
         }
         // The fake's hash differs.
-        (metrics.alarms.get(), metrics.snapshots.get(), shared.lock().state.alarms.len())
+        (metrics.snapshots.get(), shared.lock().state.problems.alarms().count())
     });
     assert_eq!(
         Worker::new(context, parts().drill, Arc::default()).run(Job::Round).await.error,
         None
     );
-    assert_eq!(watching.join().unwrap(), (1, 1, 1));
+    assert_eq!(watching.join().unwrap(), (1, 1));
 }

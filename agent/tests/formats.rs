@@ -3,8 +3,9 @@
 use crate::support::Site;
 use crate::support::receiver::{Call, Receiver};
 use holdfast_agent::config::Config;
-use holdfast_agent::report::health::{Kind, Problem};
+use holdfast_agent::report::health::Problem;
 use holdfast_agent::report::hooks::{self, HookStatus};
+use holdfast_agent::report::problems::Kind;
 use holdfast_agent::report::shared::Shared;
 use holdfast_agent::report::state::AgentState;
 use jiff::{SignedDuration, Timestamp};
@@ -39,7 +40,8 @@ impl Hooked {
 
     /// The requests that these problems cause.
     async fn report(&self, problems: &[(Kind, &str)]) -> Vec<Call> {
-        let problem = |(kind, text): &(Kind, &str)| Problem { kind: *kind, text: text.to_string() };
+        let problem =
+            |(kind, text): &(Kind, &str)| Problem { kind: *kind, text: text.to_string(), agent: 0 };
         let state = AgentState { last_round_ms: 1, ..AgentState::default() };
         let status = HookStatus::of(&state, problems.iter().map(problem).collect(), &self.config);
         let before = self.receiver.calls().len();
@@ -55,7 +57,7 @@ impl Hooked {
         let mut calls = Vec::new();
         for rest in [String::new()].into_iter().chain(shifted).chain(growing) {
             self.shared.lock().state.notified.clear();
-            calls.extend(self.report(&[(Kind::Alarm, &format!("{MARKUP}{rest}"))]).await);
+            calls.extend(self.report(&[(Kind::Other, &format!("{MARKUP}{rest}"))]).await);
         }
         assert_eq!(calls.len(), 8);
         calls
@@ -82,7 +84,7 @@ fn time(value: &Value) -> Timestamp {
 #[tokio::test]
 async fn the_default_payload_has_the_bytes_of_the_release() {
     let hooked = Hooked::new("{url: URL}", &[(200, "")]).await;
-    let call = hooked.report(&[(Kind::Alarm, "a <nil> & ü"), (Kind::Drill, "b")]).await.remove(0);
+    let call = hooked.report(&[(Kind::Other, "a <nil> & ü"), (Kind::Drill, "b")]).await.remove(0);
     let (vault, body) = (hooked.site.url(), call.json());
     let (host, sent) = (text(&body["host"]), time(&body["time"]));
     let expected = format!(
@@ -153,10 +155,10 @@ async fn pagerduty_gets_a_trigger_and_a_resolve_for_each_kind_of_problem() {
         };
         hooked.report(problems).await.into_iter().map(event).collect()
     };
-    let both = events(&[(Kind::Alarm, "a"), (Kind::Drill, "b")]).await;
+    let both = events(&[(Kind::Other, "a"), (Kind::Drill, "b")]).await;
     let [alarm, drill] = [0, 1].map(|at| both[at].strip_prefix("trigger ").unwrap());
     assert_ne!(alarm, drill);
-    assert_eq!(events(&[(Kind::Alarm, "a"), (Kind::Drill, "b")]).await, [""; 0]);
+    assert_eq!(events(&[(Kind::Other, "a"), (Kind::Drill, "b")]).await, [""; 0]);
     let one = events(&[(Kind::Drill, "other words")]).await;
     assert_eq!(one, [format!("trigger {drill}"), format!("resolve {alarm}")]);
     assert_eq!(events(&[]).await, [format!("resolve {drill}")]);

@@ -162,7 +162,10 @@ async fn the_alarm_of_a_round_is_on_disk_before_the_next_job_begins() {
     let during = seen.recv().await.unwrap();
     terminate.send(()).await.unwrap();
     running.await.unwrap().unwrap();
-    assert!(!during.alarms.is_empty() && during.run_history().last_round.is_some(), "{during:?}");
+    assert!(
+        during.problems.alarms().count() > 0 && during.run_history().last_round.is_some(),
+        "{during:?}"
+    );
 }
 
 /// A daemon whose first drill failed, and the address of its pages.

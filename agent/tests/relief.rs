@@ -150,7 +150,7 @@ fn locked_chains(alarms: &[String]) -> Vec<&str> {
 }
 
 fn texts(state: &AgentState) -> Vec<String> {
-    state.alarms.iter().map(|alarm| alarm.text.clone()).collect()
+    state.problems.alarms().map(|alarm| alarm.text).collect()
 }
 
 /// Without the pause, every start of an agent while the key service is away would store another

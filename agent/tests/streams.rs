@@ -64,7 +64,8 @@ async fn a_member_whose_stream_fails_is_skipped_and_asked_last_later() {
         let failed = &state.failed_members;
         assert!(failed.len() == 1 && failed[0].is(2) && !failed[0].damaged, "{failed:?}");
         assert!(failed[0].endpoint == one && !failed[0].reason.is_empty(), "{failed:?}");
-        let is_alarm = state.alarms.iter().any(|alarm| alarm.text.contains("no sound snapshot"));
-        assert!(!is_alarm, "the member may recover by itself: {:?}", state.alarms);
+        let is_alarm =
+            state.problems.alarms().any(|alarm| alarm.text.contains("no sound snapshot"));
+        assert!(!is_alarm, "the member may recover by itself: {:?}", state.problems);
     }
 }

@@ -88,10 +88,13 @@ impl Reading {
         is_same.then_some(next)
     }
 
-    /// Whether the newest snapshot is too old, and whether the end of the log is.
-    fn overdue(&self) -> (bool, bool) {
+    /// Whether the newest snapshot is too old, whether a writer that has stopped lacks a successor,
+    /// and whether the end of the log is too old.
+    fn overdue(&self) -> (bool, bool, bool) {
+        let is_past = |due_ms: Option<i64>| due_ms.is_some_and(|due_ms| due_ms < self.refreshed_ms);
         (
-            self.findings.overdue_ms(self.max_age).is_some_and(|due_ms| due_ms < self.refreshed_ms),
+            is_past(self.findings.overdue_ms(self.max_age)),
+            is_past(self.findings.handover_due_ms()),
             self.store().problem(self.refreshed_ms, self.log_limit_ms()).is_some(),
         )
     }

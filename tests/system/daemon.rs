@@ -17,6 +17,7 @@ mod health;
 mod inherited_policy;
 mod key_index;
 mod keyless;
+mod kms_outage;
 mod kubernetes_drills;
 mod layouts;
 mod locks;

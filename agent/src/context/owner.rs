@@ -70,10 +70,15 @@ impl VaultOwner {
     /// The vault up to its head.
     #[holdfast_vault::boxed(?Send)]
     pub(crate) async fn current(&self) -> Result<Vault, OpenError> {
-        let mut vault = self.opened().await?;
-        vault.poll().await?;
-        self.adopt(&vault);
-        Ok(vault)
+        let read = async {
+            let mut vault = self.opened().await?;
+            vault.poll().await?;
+            self.adopt(&vault);
+            Ok(vault)
+        };
+        let read: Result<_, OpenError> = read.await;
+        self.shared.note_store("reading", read.as_ref().is_err_and(OpenError::is_store_away));
+        read
     }
 
     /// Lends the vault to work that reads its head or commits, and learns what that has seen.

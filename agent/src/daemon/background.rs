@@ -5,7 +5,7 @@ use super::{care, preflight, users};
 use crate::config::CareConfig;
 use crate::context::Context;
 use crate::log::{self, LogLink};
-use crate::report::outage::set_outage;
+use crate::report::problems::Kind;
 use crate::stop::Shutdown;
 use crate::stores::{files, findings, locks, monitor, nodes, replica};
 use holdfast_vault::store::doctor::Verdict;
@@ -102,11 +102,15 @@ impl Background {
             });
             if std::panic::catch_unwind(run).is_err() {
                 let text = "it panicked; restart the agent, and please report this with the log";
-                set_outage(&own.shared, name, Some(text.to_owned()));
+                own.shared.set_problem(Kind::Thread, name, [text.to_owned()]);
             }
         });
         if let Err(error) = started {
-            set_outage(&context.shared, name, Some(format!("cannot start its thread: {error}")));
+            context.shared.set_problem(
+                Kind::Thread,
+                name,
+                [format!("cannot start its thread: {error}")],
+            );
         }
     }
 
@@ -123,11 +127,11 @@ impl Background {
 
 /// A missing hook is an alarm at once. Otherwise it would show only when it fails to deliver one.
 async fn watch_hook_program(context: &Context) {
-    let mut outage = context.outage("the command hook cannot run");
+    let mut attempts = context.attempts(Kind::HookProgram, "");
     while let Some(finding) = context.config.hooks.as_ref().and_then(preflight::hook_program) {
         match finding.verdict {
-            Verdict::Fail => outage.raise(&format!("{}; {}", finding.detail, finding.advice)),
-            Verdict::Pass | Verdict::Warn => outage.ended(),
+            Verdict::Fail => attempts.raise(&format!("{}; {}", finding.detail, finding.advice)),
+            Verdict::Pass | Verdict::Warn => attempts.succeeded(),
         }
         tokio::time::sleep(HOOK_PROGRAM_EVERY).await;
     }

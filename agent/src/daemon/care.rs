@@ -64,7 +64,7 @@ async fn examine(context: &Context, link: &LogLink, care: &CareConfig, reclaimin
             due = Instant::now() + timings.findings_poll * 3 / 4;
         }
         // Only the agent that has told its hooks of a finding can tell them of its end.
-        if link.role() == Role::Standby && !hooks::has_open_care(&context.shared) {
+        if is_left_to_writer(context, link) && !hooks::has_open_care(&context.shared) {
             if context.shared.lock().care.take().is_some() {
                 examiner = Examiner::new(context, care);
             }
@@ -90,6 +90,11 @@ async fn examine(context: &Context, link: &LogLink, care: &CareConfig, reclaimin
         reclaiming.seen.send_replace((inspector.pressure(), inspector.revision()));
         sleep(timings.chain_poll / 3).await;
     }
+}
+
+/// Whether another agent examines etcd, and tells all receivers of this one.
+fn is_left_to_writer(context: &Context, link: &LogLink) -> bool {
+    link.role() == Role::Standby && !context.has_own_receivers()
 }
 
 impl<'a> Examiner<'a> {
@@ -137,11 +142,12 @@ impl<'a> Examiner<'a> {
         }
         let mut report = self.doctor.examine_again(known).await;
         self.add_top(link, &mut report).await;
+        let is_left_to_writer = link.is_some_and(|link| is_left_to_writer(self.context, link));
         let mut current = self.context.shared.lock();
         let before =
             current.care.take().or_else(|| Report::of(current.seen.evidence.status.as_ref()?));
         let before = before.unwrap_or_default();
-        if link.is_some_and(|link| link.role() == Role::Standby) {
+        if is_left_to_writer {
             // The active agent tells of new findings.
             let is_open = |new: &Finding| before.needs().any(|old| old.is_same(new));
             report.findings.retain(is_open);

@@ -19,6 +19,7 @@ use super::drill::Drill;
 use crate::context::Context;
 use crate::log::LogLink;
 use crate::report::notes;
+use crate::report::problems::Kind;
 use crate::snapshot::audit::Checksums;
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -118,18 +119,13 @@ impl Worker {
             _ => self.context.metrics.running.with_label_values(&label).set(0),
         }
         if job == Job::Prune {
-            self.record_prune(&done);
+            self.context.shared.set_problem(Kind::Prune, "", done.error.clone());
         }
         if let Some(vault) = self.context.vault.last_read() {
             self.read_catalogue(&vault);
             self.context.shared.lock().update_damage(vault.chain());
         }
         done
-    }
-
-    /// A prune that fails endangers no snapshot, but the store fills up.
-    fn record_prune(&self, done: &JobResult) {
-        self.context.shared.lock().state.prune_failure = done.error.clone().unwrap_or_default();
     }
 
     /// Remembers damaged objects and writes the state file before the job goes on, so that the note

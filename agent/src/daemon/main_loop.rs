@@ -22,7 +22,6 @@ use crate::report::health::is_overdue;
 use crate::report::hooks::HookNotifier;
 use crate::report::http::Pages;
 use crate::report::metrics::{Metrics, seconds};
-use crate::report::outage::{self, Part};
 use crate::report::shared::{Shared, StateGuard};
 use crate::report::status::{Plan, StatusWriter};
 use futures::future::OptionFuture;
@@ -126,7 +125,6 @@ impl Daemon {
         cycle: Cycle,
         lock: StateGuard,
     ) -> Daemon {
-        outage::inherit(&context.shared, &context.config);
         let hooks = HookNotifier::start(&context.config, &context.shared);
         let last_run_ms = Arc::new(AtomicI64::new(Timestamp::now().as_millisecond()));
         let daemon = Daemon {
@@ -197,8 +195,7 @@ impl Daemon {
             event = self.next_event(signals, &mut requests, watchdog).await;
         }
         let was_active = self.link.role() == Role::Active;
-        // Before the threads end, and their outages with them.
-        outage::remember(&self.context.shared);
+        self.context.shared.lock().is_stopping = true;
         let had_care = self.context.shared.lock().withdraw_care(was_active);
         if had_care && !was_active && !self.link.is_outsider() {
             let plan = Plan { is_standby: true, ..self.plan(Timestamp::now()) };
@@ -430,10 +427,10 @@ impl Daemon {
                 let mut summary = RoundSummary::from(report);
                 let current = self.context.shared.lock();
                 let state = &current.state;
-                summary.warnings = state.warnings();
+                summary.warnings = state.problems.warnings();
                 summary.warnings.extend(current.not_compared.clone());
-                for (part, error) in state.alarms.outages() {
-                    summary.warnings.push(format!("the agent still has an alarm: {part}: {error}"));
+                for (_, text) in state.problems.messages().filter(|(kind, _)| kind.is_of_duty()) {
+                    summary.warnings.push(format!("the agent still has an alarm: {text}"));
                 }
                 Answer::Round(Box::new(summary))
             }
@@ -464,16 +461,13 @@ impl Daemon {
                 && self.link.role() != Role::Active,
             log_overdue: self.context.config.revision_log.map(|log| log.overdue()),
             log_end: self.log_end.map(|(place, _)| place),
+            receivers: self.context.receivers.clone(),
             ..Plan::of(&self.context.config)
         }
     }
 
     /// Updates the state file, the metrics, the hooks, the vault's status and systemd.
     fn publish(&mut self, now: Timestamp) {
-        if self.link.role() != Role::Undecided {
-            self.context.works(Part::Log);
-        }
-        outage::remember(&self.context.shared);
         let since = self.cycle.running().map(|(_, since)| since);
         self.link.is_in_round.send_replace(matches!(self.cycle.running(), Some((Job::Round, _))));
         let last_round = self.cycle.run_history().last_round;
@@ -498,7 +492,7 @@ impl Daemon {
                 self.status.update(status, since.is_some());
             }
         }
-        let status = self.context.hook_status(now);
+        let status = self.context.hook_status(self.link.role() == Role::Standby, now);
         if let Some((hooks, found)) =
             self.hooks.as_ref().zip(self.context.shared.lock().care_for_hooks())
         {
@@ -569,7 +563,7 @@ impl Pages for AgentPages {
         let waiting = Timestamp::from_millisecond(current.state.waiting_since_ms);
         let waiting = waiting.ok().filter(|since| *since > Timestamp::UNIX_EPOCH);
         let has_failed = current.state.failures > 0;
-        self.metrics.show(&current.health().verdict(&self.rounds, now));
+        self.metrics.show(&current, &self.rounds, now);
         if let Some(witness) = &current.state.witness {
             self.metrics.show_cluster(&witness.cluster, &current.state.cluster_name);
         }

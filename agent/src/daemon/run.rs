@@ -11,7 +11,7 @@ use crate::daemon::socket::{self, Answer, AskError, Request};
 use crate::etcd::survey;
 use crate::report::hooks;
 use crate::report::http::{self, ListenError};
-use crate::report::outage::set_outage;
+use crate::report::problems::Kind;
 use crate::report::shared::StateGuard;
 use crate::report::state::{AgentState, Lock, RunHistory, StateError};
 use crate::report::status::Plan;
@@ -175,7 +175,7 @@ impl Started {
     async fn with(config: &Config, parts: &Parts, lock: &Arc<Lock>) -> Result<Started, AgentError> {
         let (context, guard, state) =
             prepare((config.clone(), Mode::Daemon), lock.clone(), parts.connect_kms.clone())?;
-        set_outage(&context.shared, "configuration", config.prune_obstacle());
+        context.resume_problems();
         let cycle = Cycle::new(Settings::of(config, &context.machine), state.run_history());
         let daemon = Daemon::new(context, parts.drill.clone(), parts.reload.clone(), cycle, guard);
         let mut serving = None;
@@ -290,7 +290,7 @@ async fn run_once(
         }
     }
     if !matches!(outcome, Err(AgentError::Interrupted(_))) {
-        let status = context.hook_status(Timestamp::now());
+        let status = context.hook_status(false, Timestamp::now());
         let (config, shared) = (&context.config, &context.shared);
         // A daemon that should write the log is still missed.
         let has_log =
@@ -381,7 +381,7 @@ async fn one_round(
             Some(()) = terminate.recv() => interrupted = true,
         }
     }
-    report.warnings = context.shared.lock().state.warnings();
+    report.warnings = context.shared.lock().state.problems.warnings();
     report.warnings.extend(context.shared.lock().not_compared.clone());
     if !interrupted {
         tokio::select! {
@@ -438,7 +438,7 @@ fn prepare(
         );
     }
     if !config.prune.enabled {
-        state.prune_failure.clear();
+        state.problems.set(Kind::Prune, "", None);
     }
     if state.agent_id == 0 {
         state.agent_id = machine::id(&config.state_directory);

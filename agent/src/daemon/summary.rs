@@ -1,6 +1,6 @@
 //! The short report of a completed round that a running agent sends to `holdfast agent --once`.
 
-use crate::report::alarm::{Alarm, AlarmId};
+use crate::report::problems::{Alarm, Kind};
 use crate::report::state::AgentState;
 use crate::snapshot::{Cause, RoundReport, Shortfall};
 use holdfast_vault::proto::CatalogueEntry;
@@ -66,25 +66,28 @@ impl RoundSummary {
     /// An agent of an earlier release sends only texts. Its state file has the ids of the alarms,
     /// and tells the warnings of the round from the others. All that it does not clear counts.
     fn judged_by(&self, state: Option<&AgentState>) -> Vec<Shortfall> {
-        use AlarmId::{
-            ClockSkew, CorruptCluster, LockedReliefChains, NewLineage, RecoveryKeyOnly, RevisionLog,
+        use Kind::{
+            ClockSkew, CorruptCluster, LockedFallbackChains, LogIncident, NewTimeline,
+            RecoveryKeyOnly,
         };
         let is_standing = |alarm: &Alarm| {
             [
                 CorruptCluster,
-                NewLineage,
-                RevisionLog,
+                NewTimeline,
+                LogIncident,
                 ClockSkew,
                 RecoveryKeyOnly,
-                LockedReliefChains,
+                LockedFallbackChains,
             ]
-            .contains(&alarm.id)
+            .contains(&alarm.kind)
         };
         let alarms = self.alarms.iter().filter(|text| {
-            let mut known = state.iter().flat_map(|state| state.alarms.iter());
-            !known.any(|alarm| alarm.text == **text && is_standing(alarm))
+            let mut known = state.iter().flat_map(|state| state.problems.alarms());
+            !known.any(|alarm| alarm.text == **text && is_standing(&alarm))
         });
-        let is_of_round = |text: &&String| state.is_none_or(|it| it.round_warnings.contains(text));
+        let is_of_round = |text: &&String| {
+            state.is_none_or(|it| it.problems.causes(Kind::BackupWarning, "").contains(text))
+        };
         let found = alarms.chain(self.warnings.iter().filter(is_of_round));
         found.map(|text| Cause::Unknown.because(text)).collect()
     }
@@ -127,7 +130,7 @@ impl From<RoundSummary> for RoundReport {
             stream_bytes: summary.stream_bytes,
             endpoint: summary.endpoint,
             hash_equal: summary.hash_equal,
-            alarms: summary.alarms.into_iter().map(Alarm::from).collect(),
+            alarms: summary.alarms.into_iter().map(|text| Alarm::new(Kind::Other, text)).collect(),
             warnings: summary.warnings,
             shortfalls: summary.shortfalls.unwrap_or_default(),
             verdicts: Vec::new(),
@@ -147,12 +150,10 @@ mod tests {
             "stored":true,"endpoint":"a","streamBytes":1,"hashEqual":true,
             "alarms":["restored","lacks records"],"warnings":["no quorum","prune failed"]}"#;
         let summary: RoundSummary = serde_json::from_str(sent).unwrap();
-        let alarms = [(AlarmId::NewLineage, "restored"), (AlarmId::DamagedMember, "lacks records")];
-        let state = AgentState {
-            alarms: alarms.into_iter().map(|(id, text)| Alarm::new(id, text)).collect(),
-            round_warnings: vec!["no quorum".to_owned()],
-            ..AgentState::default()
-        };
+        let alarms = [(Kind::NewTimeline, "restored"), (Kind::DamagedMember, "lacks records")];
+        let mut state = AgentState::default();
+        state.problems.replace(|_| true, alarms.map(|(kind, text)| Alarm::new(kind, text)));
+        state.problems.set(Kind::BackupWarning, "", ["no quorum".to_owned()]);
         let texts = |state| Vec::from_iter(summary.judged_by(state).into_iter().map(|it| it.text));
         assert_eq!(texts(Some(&state)), ["lacks records", "no quorum"]);
         assert_eq!(texts(None).len(), 4);

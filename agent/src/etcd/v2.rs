@@ -62,14 +62,14 @@ pub(crate) async fn find(config: &EtcdConfig, client: &Client, version: &str) ->
 }
 
 /// The warning of a round. A member that gives no answer does not end an `earlier` one.
-pub(crate) fn warning(found: V2Keys, earlier: &[String]) -> Option<String> {
+pub(crate) fn warning(found: V2Keys, was_present: bool) -> Option<String> {
     let text = format!("{LEFT_OUT}; {ADVICE}");
     match found {
         V2Keys::None => None,
         V2Keys::Present => Some(text),
         V2Keys::Unknown(endpoint) => {
             tracing::info!(endpoint, "Cannot tell whether this member serves keys of the v2 API.");
-            earlier.contains(&text).then_some(text)
+            was_present.then_some(text)
         }
     }
 }

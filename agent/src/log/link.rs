@@ -3,7 +3,7 @@
 
 use super::Place;
 use super::spool::LogSpool;
-use crate::report::alarm::{Alarm, AlarmId};
+use crate::report::problems::{Alarm, Kind};
 
 use bytes::Bytes;
 use holdfast_vault::access::Access;
@@ -81,7 +81,7 @@ impl Incident {
     }
 
     pub(crate) fn alarm(&self) -> Alarm {
-        Alarm::new(AlarmId::RevisionLog, &self.text)
+        Alarm::new(Kind::LogIncident, &self.text)
     }
 }
 

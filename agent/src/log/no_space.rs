@@ -8,6 +8,7 @@ use super::election::{Grant, HEAD_START, Lease};
 use super::signs::Proof;
 use super::{Log, LogError, Role, copy, rival};
 use crate::etcd::continuity::{Continuity, HistoryEnd};
+use crate::report::problems::Kind;
 use crate::report::state::ClusterMark;
 use holdfast_vault::{Vault, log};
 
@@ -34,7 +35,7 @@ impl Log<'_> {
         // A revision of this cluster that the log lacked, and the writer's sign of life since. One
         // that has kept its pace and still lacks the revision follows another cluster.
         let mut lacked = None::<(i64, String)>;
-        let mut outage = self.context.outage("cannot write the revision log");
+        let mut attempts = self.context.attempts(Kind::LogWithoutLease, "");
         loop {
             let (end, _) =
                 HistoryEnd::of(vault, &log::Log::list_ends(vault.chain()).await?).await?;
@@ -64,11 +65,11 @@ impl Log<'_> {
             }
             let may_be_copy = copy::is_possible(self.context, &lease.client, vault).await?;
             if may_be_copy {
-                outage.note(copy::MAY_BE_COPY);
+                attempts.note(copy::MAY_BE_COPY);
                 tokio::time::sleep(self.context.config.timings.chain_poll / 3).await;
                 vault.refresh().await?;
             } else {
-                outage.ended();
+                attempts.succeeded();
             }
             if sign.is_none() && vault.head().epoch == epoch && !may_be_copy {
                 self.silent_epoch.set(epoch);

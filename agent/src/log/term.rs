@@ -8,7 +8,8 @@ use super::source::Source;
 use super::{Incident, Log, Role};
 use crate::config::machine;
 use crate::etcd::continuity::{Continuity, HistoryEnd};
-use crate::report::outage::Outage;
+use crate::report::attempts::Attempts;
+use crate::report::problems::Kind;
 use crate::report::state::ClusterMark;
 use holdfast_api::client::Client;
 use holdfast_policies::duration::millis;
@@ -38,7 +39,7 @@ impl Log<'_> {
     pub(super) async fn term(
         &self,
         mut lease: Lease,
-        outage: &mut Outage<'_>,
+        attempts: &mut Attempts<'_>,
     ) -> Result<(), LogError> {
         let take_over = async |vault: &mut Vault| self.take_over(vault, &mut lease).await;
         let mut recorder = match self.shutdown.unless(self.context.vault.lend(take_over)).await {
@@ -48,7 +49,7 @@ impl Log<'_> {
                 return other.transpose().map(drop);
             }
         };
-        outage.ended();
+        attempts.succeeded();
         self.set_role(Role::Active);
         let (own, keys) = (recorder.writer.last().clone(), recorder.writer.access().clone());
         let ended = tokio::select! {
@@ -233,7 +234,7 @@ impl Log<'_> {
         let index_seed = |access: &Access| access.sealing_seed().map(|seed| seed.id());
         let (began, first_seed, mut commits) =
             (Instant::now(), index_seed(keys), self.context.vault.commits());
-        let mut outage = self.context.outage("cannot read the vault that the revision log goes to");
+        let mut attempts = self.context.attempts(Kind::LogChain, "");
         let poll = self.context.config.timings.chain_poll;
         loop {
             let vault = match self.context.vault.current().await {
@@ -242,15 +243,15 @@ impl Log<'_> {
                     self.context.shared.lock().state.lose_contact();
                     // The upload reports a store that takes nothing.
                     if *self.link.is_store_away.borrow() {
-                        outage.ended();
+                        attempts.succeeded();
                     } else {
-                        outage.note(&error.to_string());
+                        attempts.note(&error.to_string());
                     }
                     tokio::time::sleep(poll / 3).await;
                     continue;
                 }
             };
-            outage.ended();
+            attempts.succeeded();
             let head = vault.head();
             let listed = head.log_epochs().iter().find(|epoch| epoch.epoch == own.epoch);
             self.bundled_epoch.replace(listed.filter(|_| head.packs_log).cloned());

@@ -3,6 +3,7 @@
 use super::pacing::without_pauses;
 use super::{Incident, Log, Place};
 use crate::report::metrics::gauge;
+use crate::report::problems::Kind;
 use holdfast_vault::StoreError;
 use holdfast_vault::log::{Bundler, store_verified};
 use std::time::Duration;
@@ -17,10 +18,13 @@ impl Log<'_> {
     /// Never ends.
     pub(super) async fn upload(&self) {
         let (store, metrics) = (self.access.store(), &self.context.metrics.log);
-        let mut outage = self.context.outage("the revision log waits in the spool");
+        let mut attempts = self.context.attempts(Kind::LogUpload, "");
         let (mut limit, mut bundler) = (FIRST_LIMIT, Bundler::default());
         loop {
             metrics.spool_bytes.set(gauge(self.spool.bytes()));
+            if self.spool.bytes() == 0 {
+                attempts.succeeded();
+            }
             let (place, waiting) = self.spool.oldest().await;
             let name = self.access.names().log(place.0, place.1);
             let give_up = |reason: &str| {
@@ -37,16 +41,18 @@ impl Log<'_> {
                 without_pauses(tokio::time::timeout(limit, store_verified(store, &name, &bytes)))
                     .await;
             let handover_after = self.context.config.timings.handover_after;
-            let has_lasted = stored.is_err() || outage.lasted() > handover_after;
+            let has_lasted = stored.is_err() || attempts.lasted() > handover_after;
             self.link.is_store_away.send_replace(has_lasted && !matches!(stored, Ok(Ok(()))));
+            let has_answered = matches!(stored, Ok(Ok(()) | Err(StoreError::AlreadyExists { .. })));
+            self.context.shared.note_store("log", !has_answered);
             match stored {
                 Ok(Ok(())) => {
-                    outage.ended();
+                    attempts.succeeded();
                     limit = FIRST_LIMIT;
                     metrics.uploaded_bytes.inc_by(bytes.len() as u64);
                     if let Some((revision, complete_ms)) = waiting.end {
                         if !*self.link.has_loss.borrow() {
-                            metrics.stored(store.address(), complete_ms);
+                            self.context.shared.note_recovery_point(store.address(), complete_ms);
                         }
                         self.link.stored_place.send_replace(Some((place, revision)));
                         metrics.revision.set(revision);
@@ -61,10 +67,10 @@ impl Log<'_> {
                 Ok(Err(StoreError::AlreadyExists { .. })) => {
                     give_up("the store has another object of this name");
                 }
-                Ok(Err(error)) => outage.failed(error).await,
+                Ok(Err(error)) => attempts.failed(error).await,
                 Err(_) => {
                     limit = (limit * 2).min(FIRST_LIMIT * 32);
-                    outage.failed("the store did not answer in time").await;
+                    attempts.failed("the store did not answer in time").await;
                 }
             }
         }

@@ -17,7 +17,8 @@ use super::term::End;
 use crate::etcd::continuity::{Continuity, compact_revision};
 use crate::etcd::leases;
 use crate::etcd::survey::{ConnectError, connect_with_limit};
-use crate::report::outage::Outage;
+use crate::report::attempts::Attempts;
+use crate::report::problems::Kind;
 use futures::{FutureExt, Stream, StreamExt, stream};
 use holdfast_api::client::{Client, ClientError, Member};
 use holdfast_api::etcdserverpb::watch_request::RequestUnion;
@@ -100,11 +101,11 @@ impl Recorder<'_> {
     /// Records until the agent ends, sealing fails, or a new lineage has begun because etcd left
     /// this one.
     pub(super) async fn run(&mut self) -> Result<End, ChainError> {
-        let mut outage = self.log.context.outage("cannot follow etcd's revisions");
+        let mut attempts = self.log.context.attempts(Kind::LogWatch, "");
         let (mut faults, mut fragments_through) = ((0, 0), 0);
         let mut is_last_attempt = false;
         loop {
-            let Err(error) = self.follow(fragments_through, &mut outage).await;
+            let Err(error) = self.follow(fragments_through, &mut attempts).await;
             if self.has_news() {
                 self.seal()?;
             }
@@ -154,7 +155,7 @@ impl Recorder<'_> {
                 break;
             }
             // At a stop, etcd may be back already.
-            is_last_attempt = self.log.shutdown.unless(outage.failed(text)).await.is_none();
+            is_last_attempt = self.log.shutdown.unless(attempts.failed(text)).await.is_none();
         }
         Ok(End::Over)
     }
@@ -163,7 +164,7 @@ impl Recorder<'_> {
     async fn follow(
         &mut self,
         fragments_through: i64,
-        outage: &mut Outage<'_>,
+        attempts: &mut Attempts<'_>,
     ) -> Result<Infallible, Interruption> {
         let log = self.log;
         let (etcd, every) = (&log.context.config.etcd, log.config.recovery_point);
@@ -213,7 +214,7 @@ impl Recorder<'_> {
                 if log.is_outvoted(header.member_id) {
                     return Err(Interruption::Diverged);
                 }
-                outage.ended();
+                attempts.succeeded();
                 (self.object.complete_ms, session.marked) = (mark.time_ms, mark.asked);
                 seals |= self.writer.last().number == 0
                     || self.has_news()

@@ -1,7 +1,7 @@
 //! The agent's state as observations, and the verdict on them as `/healthz`, the hooks and the
 //! metrics show it. A process that has just started gets two scheduled rounds for its first one.
 
-use crate::report::alarm::AlarmId;
+use crate::report::problems::{Class, Kind, Source};
 use crate::report::state::AgentState;
 use holdfast_policies::health::{
     Check, Inventory, Observation, Outcome, Stamp, Subject, Verdict, assess,
@@ -26,21 +26,6 @@ pub struct Health<'a> {
     pub damaged: &'a [String],
 }
 
-/// The kind of a problem, in the order of the `/healthz` page.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Kind {
-    /// An alarm.
-    Alarm,
-    /// Objects are missing or damaged.
-    Damage,
-    /// The last drill failed.
-    Drill,
-    /// Rounds fail, or none was completed for too long.
-    Rounds,
-    /// It should be corrected, but endangers no snapshot yet.
-    Warning,
-}
-
 /// One problem.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
@@ -48,6 +33,8 @@ pub struct Problem {
     pub kind: Kind,
     /// A description in one line.
     pub text: String,
+    /// The agent that has found it; 0: it is a fact about the vault.
+    pub agent: u64,
 }
 
 /// The result of the evaluation.
@@ -63,71 +50,57 @@ pub struct HealthReport {
     pub warnings: Vec<String>,
 }
 
-impl Kind {
-    /// Its name in the state file and in hook messages.
-    pub fn name(self) -> &'static str {
-        match self {
-            Kind::Alarm => "alarm",
-            Kind::Damage => "damage",
-            Kind::Drill => "drill",
-            Kind::Rounds => "rounds",
-            Kind::Warning => "warning",
-        }
-    }
-}
-
 impl Problem {
-    pub(super) fn of(found: &Observation) -> Problem {
-        let kind = match found.check {
-            Check::Integrity | Check::Rebuild => Kind::Damage,
-            Check::Schedule | Check::LastRound => Kind::Rounds,
-            Check::LastDrill | Check::Certificates | Check::Upkeep => Kind::Warning,
-            check if check.is_drill() => Kind::Drill,
-            _ => Kind::Alarm,
-        };
-        Problem { kind, text: one_line(&found.to_string()) }
-    }
-
     /// An id that stays the same from round to round. Digits in the text are left out, because
     /// they change while the cause stays.
     pub fn id(&self) -> String {
-        let name = self.kind.name();
-        if matches!(self.kind, Kind::Drill | Kind::Rounds) {
-            return name.to_owned();
-        }
-        let lasting: String = self.text.chars().filter(|char| !char.is_ascii_digit()).collect();
-        let digest = Sha256::digest(lasting);
-        format!("{name}-{}", hex(&digest[..4]))
+        released_id(self.kind.class(), &self.text)
     }
 }
 
+fn released_id(class: Class, text: &str) -> String {
+    if matches!(class, Class::Drill | Class::Backups) {
+        return class.name().to_owned();
+    }
+    let lasting: String = text.chars().filter(|char| !char.is_ascii_digit()).collect();
+    format!("{}-{}", class.name(), hex(&Sha256::digest(lasting)[..4]))
+}
+
 impl Health<'_> {
+    /// The problems in this agent's map that fail a check.
+    fn own(&self) -> impl Iterator<Item = (Kind, Observation)> {
+        let state = self.state;
+        state.problems.messages().filter_map(|(kind, text)| {
+            let is_unrelated = kind == Kind::BackupFailed && state.unrelated.is_some();
+            let check = if is_unrelated { Check::History } else { kind.check()? };
+            let prefix = if matches!(kind.source(), Source::Job(_)) { "" } else { "alarm: " };
+            let subject = Subject::Agent(state.agent_id);
+            Some((kind, Observation::failed(check, subject, format!("{prefix}{text}"))))
+        })
+    }
+
+    /// A failed observation as a problem.
+    pub(super) fn problem(&self, found: &Observation) -> Problem {
+        let own = self.own().find(|(_, own)| own.is_same_check(found) && own.text == found.text);
+        let kind = own.map_or_else(|| Kind::of_check(found.check), |(kind, _)| kind);
+        Problem { kind, text: one_line(&found.to_string()), agent: found.agent }
+    }
+
     /// What this agent has observed itself, except for damage.
     pub(super) fn observations(&self, rounds: &Schedule, now: Timestamp) -> Vec<Observation> {
         let (state, mut all) = (self.state, self.state.observed.clone());
+        all.extend(self.own().map(|(_, found)| found));
         let mut add = |check, text: String| {
             all.push(Observation::failed(check, Subject::Agent(state.agent_id), text));
         };
-        for alarm in state.alarms.iter() {
-            let check = match alarm.id {
-                AlarmId::RoundFailed if state.unrelated.is_some() => Check::History,
-                AlarmId::RoundFailed => Check::Backup,
-                _ => Check::Round,
-            };
-            add(check, format!("alarm: {alarm}"));
-        }
-        for (part, error) in state.alarms.outages() {
-            add(Check::Service, format!("alarm: {part}: {error}"));
-        }
         if is_overdue(self.last_round().unwrap_or(self.started), rounds, now) {
             add(Check::Schedule, self.describe_last_round(true));
         } else if state.failures > 0 {
             add(Check::LastRound, self.describe_failures());
         }
-        state.warnings().into_iter().for_each(|text| add(Check::Upkeep, text));
         all.extend(state.drill_failure.iter().map(|failure| failure.observation(state.agent_id)));
         for found in all.iter_mut().filter(|found| found.outcome == Outcome::Failed) {
-            let since_ms = state.problems_since.get(&Problem::of(found).id());
+            let since_ms = state.problems_since.get(&self.problem(found).id());
             (found.agent, found.since_ms) = (state.agent_id, since_ms.copied().unwrap_or(0));
             if found.at == Stamp::default() {
                 found.at.time_ms = found.since_ms.max(state.last_attempt_ms);
@@ -159,7 +132,7 @@ impl Health<'_> {
     /// Lists the problems and says whether the cluster is protected.
     pub fn evaluate(&self, rounds: &Schedule, now: Timestamp) -> HealthReport {
         let verdict = self.verdict(rounds, now);
-        let problems = Vec::from_iter(verdict.problems.iter().map(Problem::of));
+        let problems = Vec::from_iter(verdict.problems.iter().map(|found| self.problem(found)));
         let reason = match problems.first() {
             Some(first) => self.first_line(first),
             None => one_line(&self.describe_last_round(false)),
@@ -169,7 +142,7 @@ impl Health<'_> {
             (found.check, found.agent) != (Check::LastRound, self.state.agent_id)
         };
         let warnings = verdict.warnings.iter().chain(&verdict.notes).filter(is_shown);
-        let warnings = warnings.map(|found| Problem::of(found).text).collect();
+        let warnings = warnings.map(|found| one_line(&found.to_string())).collect();
         HealthReport { ok: problems.is_empty(), reason, problems, warnings }
     }
 
@@ -177,16 +150,17 @@ impl Health<'_> {
     /// a row, long before the recovery point is too old.
     pub(crate) fn problems_for_hooks(&self, report: &HealthReport, after: u32) -> Vec<Problem> {
         let mut problems = report.problems.clone();
-        let is_listed = problems.iter().any(|problem| problem.kind == Kind::Rounds);
+        let is_listed = problems.iter().any(|problem| problem.kind == Kind::Overdue);
         if !is_listed && self.state.failures >= after.max(1) {
-            problems.push(Problem { kind: Kind::Rounds, text: self.describe_failures() });
+            let (text, agent) = (self.describe_failures(), self.state.agent_id);
+            problems.push(Problem { kind: Kind::Overdue, text, agent });
         }
         problems
     }
 
     /// All problems and, behind them, all warnings.
     pub(crate) fn problems_and_warnings(&self, rounds: &Schedule, now: Timestamp) -> Vec<Problem> {
-        self.verdict(rounds, now).failures().map(Problem::of).collect()
+        self.verdict(rounds, now).failures().map(|found| self.problem(found)).collect()
     }
 
     fn describe_failures(&self) -> String {
@@ -198,11 +172,10 @@ impl Health<'_> {
 
     /// The page's first line: the first problem, with a count if there are more of its kind.
     fn first_line(&self, first: &Problem) -> String {
-        match first.kind {
-            Kind::Alarm if self.state.alarms.len() > 1 => {
-                format!("{} (and {} more)", first.text, self.state.alarms.len() - 1)
-            }
-            Kind::Damage if !self.damaged.is_empty() => {
+        let alarms = self.state.problems.alarms().count();
+        match first.kind.class() {
+            Class::Alarm if alarms > 1 => format!("{} (and {} more)", first.text, alarms - 1),
+            Class::Damage if !self.damaged.is_empty() => {
                 format!("{} {}", self.damaged.len(), first.text)
             }
             _ => first.text.clone(),
@@ -278,7 +251,7 @@ fn one_line(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::alarm::Alarm;
+    use crate::report::problems::Alarm;
     use crate::report::state::DrillFailure;
     use holdfast_policies::zone::Zone;
 
@@ -296,7 +269,7 @@ mod tests {
     }
 
     fn alarm(text: &str) -> Alarm {
-        Alarm::new(AlarmId::SnapshotFinding, text)
+        Alarm::new(Kind::SnapshotFinding, text)
     }
 
     fn drill_failure(level: &str, reason: &str) -> Option<DrillFailure> {
@@ -339,9 +312,22 @@ mod tests {
         let damaged = evaluate(&fresh, &["object ab: gone".to_owned()]);
         assert!(damaged.reason.contains("1 damaged: object ab"));
         assert!(!damaged.ok);
-        let alarms = ["record 7.0 vanished", "another"].into_iter().map(alarm).collect();
-        let report = evaluate(&AgentState { alarms, ..fresh }, &[]);
+        let mut state = fresh;
+        state.problems.replace(|_| true, ["record 7.0 vanished", "another"].map(alarm));
+        let report = evaluate(&state, &[]);
         assert!(!report.ok && report.reason.contains("7.0") && report.reason.contains("1 more"));
+    }
+
+    #[test]
+    fn each_kind_in_the_map_fails_the_health_check_unless_it_is_a_warning() {
+        for kind in Kind::ALL.iter().filter(|kind| !matches!(kind.source(), Source::Verdict(_))) {
+            let mut state = completed(0);
+            state.problems.set(*kind, "", ["cause".to_owned()]);
+            let report = evaluate(&state, &[], 0, 1);
+            let failing = Vec::from_iter(report.problems.iter().map(|problem| problem.kind));
+            assert_eq!(failing, Vec::from_iter((kind.class() != Class::Warning).then_some(*kind)));
+            assert_eq!(report.warnings.len(), usize::from(matches!(kind.source(), Source::Job(_))));
+        }
     }
 
     #[test]
@@ -352,13 +338,13 @@ mod tests {
         };
         let last = at(0);
         assert_eq!(page(&state, &[], 1), format!("ok: the last completed round began {last}\n"));
-        state.round_warnings = vec!["the clocks are 5m apart".into()];
+        state.problems.set(Kind::BackupWarning, "", ["the clocks are 5m apart".into()]);
         let warned = page(&state, &[], 1);
         assert!(
             warned.starts_with("ok: ") && warned.ends_with("\nwarning: the clocks are 5m apart\n")
         );
         state.drill_failure = drill_failure("", "\n  no etcd\n");
-        state.alarms.replace(|_| true, [alarm("record 7.0 vanished")]);
+        state.problems.replace(|_| true, [alarm("record 7.0 vanished")]);
         let damaged = ["object ab: gone".to_owned(), "object cd: rotten".to_owned()];
         assert_eq!(
             page(&state, &damaged, 1_000),

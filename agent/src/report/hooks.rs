@@ -3,6 +3,7 @@
 //!
 //! - Each change is reported once, also over restarts. A new kind of problem is a change, so that
 //!   it isn't overlooked behind an older one.
+//! - Of several agents that name a receiver, one tells it; see [`audience`].
 //! - A hook that fails is tried again after growing pauses, [`MOST_ATTEMPTS`] times.
 //! - Receivers that forget, or that wait for a sign of life, get the state again and again, but
 //!   only while the main loop keeps it up to date.
@@ -13,20 +14,24 @@
 //!
 //! A stop or reload loses undelivered deletion messages, and a failover may repeat one.
 
+mod audience;
 mod command;
 mod formats;
 mod message;
 mod webhook;
 
+pub(crate) use audience::Audience;
 pub use message::{Event, HookStatus, Message};
 
-use super::health::{Kind, Problem};
+use super::health::Problem;
+use super::problems::Kind;
 use super::shared::Shared;
 use crate::config::{Config, Format, HooksConfig, Receiver, sandbox};
 use crate::report::state::{AgentState, Lock, StateError};
 use command::CommandHook;
 use holdfast_vault::access::sha256;
 use holdfast_vault::format::hex;
+use holdfast_vault::proto::HookReceiver;
 use message::event;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -84,6 +89,16 @@ impl Hook {
     /// The name under which the state file has what it was told of such a status.
     fn memory(&self, status: &HookStatus) -> String {
         format!("{}{}", if status.care.is_some() { CARE } else { "" }, self.name())
+    }
+
+    /// The same on all nodes that name this receiver. `None`: it waits for this agent's own signs of
+    /// life, or its files cannot be read.
+    fn receiver_id(&self) -> Option<[u8; 32]> {
+        match self {
+            _ if matches!(self.format(), Format::Heartbeat | Format::Healthchecks) => None,
+            Hook::Webhook(webhook) => webhook.id(),
+            Hook::Command(command) => Some(command.id()),
+        }
     }
 
     fn is_repeated(&self, is_care: bool) -> bool {
@@ -236,17 +251,8 @@ pub async fn report_restore(config: &Config, text: &str, time: jiff::Timestamp) 
     futures::future::join_all(hooks.iter().map(|hook| deliver(hook, &message))).await;
 }
 
-/// Tells all hooks that the vault has a new first key, without waiting for them.
-pub(crate) fn report_new_key(config: &Config, shared: &Shared, text: &str) {
-    report_event(config, shared, Event::Key, text);
-}
-
-/// Tells all hooks that the vault keeps less than it promises, without waiting for them.
-pub(crate) fn report_shortfall(config: &Config, shared: &Shared, text: &str) {
-    report_event(config, shared, Event::Shortfall, text);
-}
-
-fn report_event(config: &Config, shared: &Shared, event: Event, text: &str) {
+/// Tells all hooks of something that is no state, without waiting for them.
+pub(crate) fn report_event(config: &Config, shared: &Shared, event: Event, text: &str) {
     let mut current = shared.lock();
     let status = HookStatus::of(&current.state, Vec::new(), config);
     let message = Message::of_event(event, text, &status, jiff::Timestamp::now());
@@ -264,7 +270,8 @@ fn report_event(config: &Config, shared: &Shared, event: Event, text: &str) {
 pub async fn report_alarm(config: &Config, text: String) -> Result<(), StateError> {
     let _lock = Lock::take(&config.state_directory)?;
     let state = AgentState::load(&config.state_directory)?;
-    let status = HookStatus::of(&state, vec![Problem { kind: Kind::Alarm, text }], config);
+    let problem = Problem { kind: Kind::Other, text, agent: state.agent_id };
+    let status = HookStatus::of(&state, vec![problem], config);
     notify_once(config, &Shared::new(state, jiff::Timestamp::now()), &status).await;
     Ok(())
 }
@@ -320,8 +327,17 @@ pub async fn notify_once(config: &Config, shared: &Shared, status: &HookStatus) 
 /// if the call must be repeated.
 async fn notify(hook: &Hook, config: &Config, shared: &Shared, status: &HookStatus) -> bool {
     let name = hook.memory(status);
-    let notified = shared.lock().state.notified.get(&name).cloned().unwrap_or_default();
-    let format = hook.format();
+    let mut notified = shared.lock().state.notified.get(&name).cloned().unwrap_or_default();
+    let (format, receiver) = (hook.format(), hook.receiver_id());
+    let status = &receiver.map_or_else(|| status.clone(), |id| status.for_receiver(&id, &notified));
+    // An alert belongs to the node that has raised it, so a successor raises its own.
+    if let Some(receiver) = receiver.filter(|_| !format.has_alerts()) {
+        let told = told_by_predecessor(shared, status, &receiver, &notified);
+        if !told.is_empty() {
+            notified.extend(told);
+            remember(&name, config, shared, notified.clone());
+        }
+    }
     let is_repeated = hook.is_repeated(status.care.is_some());
     let due = if is_repeated || format.has_alerts() && notified != status.kinds {
         status.state()
@@ -356,6 +372,51 @@ async fn notify(hook: &Hook, config: &Config, shared: &Shared, status: &HookStat
     }
     remember(&name, config, shared, status.kinds.clone());
     true
+}
+
+/// The kinds of which another agent has told `receiver` before this one became responsible. Each
+/// counts once, because the record of an agent that has died outlasts the problem.
+fn told_by_predecessor(
+    shared: &Shared,
+    status: &HookStatus,
+    receiver: &[u8; 32],
+    notified: &[String],
+) -> Vec<String> {
+    let mut current = shared.lock();
+    let is_told = |kind: &&String| {
+        let teller =
+            status.finders.get(*kind).and_then(|it| status.audience.teller(receiver, kind, it));
+        teller.is_some_and(|teller| current.taken_over.insert((teller, *receiver, (*kind).clone())))
+    };
+    status.kinds.iter().filter(|kind| !notified.contains(kind)).filter(is_told).cloned().collect()
+}
+
+/// The receivers that other nodes may name too, each with its name in the state file.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Receivers(Vec<(String, [u8; 32])>);
+
+impl Receivers {
+    /// Reads the files that hold their addresses.
+    pub(crate) fn of(config: &Config) -> Receivers {
+        let hooks = config.hooks.as_ref().map(Hook::all).unwrap_or_default();
+        let named = |hook: &Hook| Some((hook.name().to_owned(), hook.receiver_id()?));
+        Receivers(hooks.iter().filter_map(named).collect())
+    }
+
+    /// Whether the log's writer lacks one of them, so that this standby must examine etcd itself.
+    pub(crate) fn has_own(&self, audience: &Audience) -> bool {
+        self.0.iter().any(|(_, id)| !audience.is_left_to_others(id, &BTreeSet::from([0])))
+    }
+
+    /// As other agents read them.
+    pub(super) fn published(&self, state: &AgentState) -> Vec<HookReceiver> {
+        let published = |(name, id): &(String, [u8; 32])| {
+            let memories = [name.clone(), format!("{CARE}{name}")];
+            let told = memories.iter().filter_map(|name| state.notified.get(name)).flatten();
+            HookReceiver { id: id.to_vec().into(), told: told.cloned().collect() }
+        };
+        self.0.iter().map(published).collect()
+    }
 }
 
 /// Whether a hook still waits for the end of a finding in etcd.

@@ -11,16 +11,19 @@ mod care;
 mod certificates;
 mod known;
 mod locks;
+mod problems;
 mod reference;
 mod revision_log;
-mod shortfalls;
 mod table;
 
 pub use reference::reference;
 
 use crate::config::EtcdConfig;
+use crate::report::shared::CurrentState;
 use crate::report::state::AgentState;
-use holdfast_policies::health::{Check, Verdict};
+use holdfast_policies::health::Check;
+use holdfast_policies::schedule::Schedule;
+use jiff::Timestamp;
 use known::{Count, Persistent, Seconds};
 use prometheus::{GaugeVec, IntCounter, IntCounterVec, IntGaugeVec, TextEncoder};
 use std::collections::BTreeMap;
@@ -46,8 +49,6 @@ table::metrics! {
         pub snapshots: Count = "snapshots" [] "Snapshots in the vault";
         pub failures_in_a_row: Count = "failures_in_a_row" []
             "Backups that failed since the last completed one";
-        pub store_reachable: Count = "store_reachable" [] "1: the store answered the last request";
-        pub key_service: Count = "key_service_reachable" [] "1: the KMS answered the last request";
         pub recovery_only: Count = "recovery_only_seeds" []
             "Data keys that only the recovery key opens";
         pub recovery_only_chains: Count = "recovery_only_chains" []
@@ -95,6 +96,7 @@ table::metrics! {
         /// The object locks.
         pub locks: locks::LockMetrics;
         pub(crate) care: care::CareMetrics;
+        problems: problems::ProblemMetrics;
     }
 }
 
@@ -140,7 +142,7 @@ impl Metrics {
     }
 
     /// The values that survive a restart, with their names in the state file.
-    fn persistent(&self) -> [(&'static str, &dyn Persistent); 21] {
+    fn persistent(&self) -> [(&'static str, &dyn Persistent); 18] {
         [
             ("lastSuccess", &self.last_success),
             ("recoveryPoint", &self.recovery_point),
@@ -150,8 +152,6 @@ impl Metrics {
             ("liveBytes", &self.live_bytes),
             ("streamBytes", &self.stream_bytes),
             ("uploadedBytes", &self.uploaded_bytes),
-            ("storeReachable", &self.store_reachable),
-            ("keyService", &self.key_service),
             ("recoveryOnly", &self.recovery_only),
             ("recoveryOnlyChains", &self.recovery_only_chains),
             ("damaged", &self.damaged),
@@ -162,7 +162,6 @@ impl Metrics {
             ("drillTime", &self.drill_time),
             ("drillRecovery", &self.drill_recovery),
             ("snapshots", &self.snapshots),
-            ("holes", &self.log.shortfalls),
         ]
     }
 
@@ -170,8 +169,7 @@ impl Metrics {
     pub fn written(&self) -> BTreeMap<String, i64> {
         let known =
             |(name, value): (&str, &dyn Persistent)| Some((name.to_owned(), value.written()?));
-        let values = self.persistent().into_iter().filter_map(known);
-        values.chain(self.log.shortfalls.written_holes()).collect()
+        self.persistent().into_iter().filter_map(known).collect()
     }
 
     /// Takes over the values of the last process.
@@ -181,14 +179,12 @@ impl Metrics {
                 value.read(*written);
             }
         }
-        self.log.shortfalls.read_holes(written);
     }
 
     /// Shows the values of the state file.
     pub fn restore(&self, state: &AgentState) {
         self.read(&state.metrics);
         self.failures_in_a_row.set(state.failures.into());
-        self.alarms.set(gauge(state.alarms.len() as u64));
         if let Some(mark) = &state.snapshot {
             self.recovery_point.set(seconds(mark.taken_ms));
             self.last_success.set(seconds(state.last_round_ms));
@@ -218,7 +214,12 @@ impl Metrics {
     }
 
     /// Sets the metrics that say whether the cluster is protected.
-    pub(crate) fn show(&self, verdict: &Verdict) {
+    pub fn show(&self, current: &CurrentState, rounds: &Schedule, now: Timestamp) {
+        let health = current.health();
+        let verdict = health.verdict(rounds, now);
+        let failing = Vec::from_iter(verdict.problems.iter().map(|found| health.problem(found)));
+        self.problems.show(current, &failing);
+        self.log.show_recovery_points(&current.recovery_points_ms);
         let count = |is_counted: fn(Check) -> bool| {
             gauge(verdict.problems.iter().filter(|found| is_counted(found.check)).count() as u64)
         };
@@ -366,12 +367,12 @@ mod tests {
     #[test]
     fn known_values_survive_a_restart() {
         let (before, after) = (Metrics::new(), Metrics::new());
-        before.store_reachable.set(0);
+        before.broken.set(0);
         before.proven_time.set(1_700_000_000.25);
         let written = before.written();
         assert_eq!(written.len(), 2, "{written:?}");
         after.read(&written);
         assert_eq!(after.written(), written);
-        assert!(after.store_reachable.is_known() && after.proven_time.get() == 1_700_000_000.25);
+        assert!(after.broken.is_known() && after.proven_time.get() == 1_700_000_000.25);
     }
 }

@@ -1,7 +1,7 @@
 //! The agent's state while it runs, for the jobs, the log, the pages and the hooks.
 
 use super::health::Health;
-use super::outage::Part;
+use super::problems::Kind;
 use super::state::{AgentState, Lock, StateError};
 use crate::vaults::damage;
 use holdfast_policies::health::{Check, Observation};
@@ -10,7 +10,7 @@ use holdfast_vault::care;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::nodes::{Node, Nodes};
 use jiff::Timestamp;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -85,8 +85,14 @@ pub struct CurrentState {
     pub damaged: Vec<String>,
     /// The tasks that tell the hooks of a new key or a shortfall.
     pub(crate) notices: Vec<JoinHandle<()>>,
-    /// What must work once before the outage of the last run counts as over.
-    pub(crate) unproven: BTreeSet<Part>,
+    /// The time up to which each store has every acknowledged write, by its address.
+    pub(crate) recovery_points_ms: BTreeMap<String, i64>,
+    /// Whether this process has compared the vault with its policy.
+    pub(crate) has_checked_promise: bool,
+    /// What other agents have told the hooks, and this one does not repeat: agent, receiver, kind.
+    pub(crate) taken_over: BTreeSet<(u64, [u8; 32], String)>,
+    /// Whether the daemon ends its duties. Their problems stay for the next one.
+    pub(crate) is_stopping: bool,
     /// Whether the [`StateGuard`] was dropped.
     pub is_released: bool,
 }
@@ -175,6 +181,40 @@ impl Shared {
         let seen = Seen { control_plane: known.cloned().collect(), ..Seen::default() };
         let current = CurrentState { state, started, damaged, seen, ..CurrentState::default() };
         Shared { current: Mutex::new(current), ..Shared::default() }
+    }
+
+    /// Records the result of a look for one problem. No cause ends it.
+    pub(crate) fn set_problem(
+        &self,
+        kind: Kind,
+        subject: &str,
+        causes: impl IntoIterator<Item = String>,
+    ) {
+        let causes = Vec::from_iter(causes);
+        if !self.lock().state.problems.set(kind, subject, causes.clone()) {
+            return;
+        }
+        for cause in causes.iter().filter(|_| kind.is_of_duty()) {
+            tracing::error!(alarm = kind.describe(subject, cause), "Raised an alarm.");
+        }
+        self.changed.notify_one();
+    }
+
+    /// Records whether the store has failed the last request of a duty.
+    pub(crate) fn note_store(&self, duty: &str, has_failed: bool) {
+        self.set_problem(Kind::StoreUnreachable, duty, has_failed.then(String::new));
+    }
+
+    /// Records whether the KMS has failed the last request.
+    pub(crate) fn note_kms(&self, has_failed: bool) {
+        self.set_problem(Kind::KmsUnreachable, "", has_failed.then(String::new));
+    }
+
+    /// Records that a store has every write up to this time; 0: unknown.
+    pub(crate) fn note_recovery_point(&self, store: &str, time_ms: i64) {
+        if time_ms > 0 {
+            self.lock().recovery_points_ms.insert(store.to_owned(), time_ms);
+        }
     }
 
     /// Locks the state.

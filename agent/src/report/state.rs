@@ -8,8 +8,7 @@
 //! - Files get the directory's owner, so that a round run by root does not lock out the service's
 //!   user.
 
-use crate::report::alarm::Alarms;
-
+use super::problems::{Kind, Problems};
 use crate::etcd::failures::FailedMember;
 use crate::vaults::damage::{self, DamagedObject};
 use holdfast_bolt::LockedFile;
@@ -137,9 +136,12 @@ pub struct AgentState {
     /// Members whose last snapshot stream failed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_members: Vec<FailedMember>,
-    /// The alarms.
+    /// The problems.
     #[serde(flatten)]
-    pub alarms: Alarms,
+    pub problems: Problems,
+    /// The beginning and the end of each hole in the window that the hooks were told of.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub holes: Vec<(i64, i64)>,
     /// The lineage in which this agent last saw its cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub followed: Option<ClusterMark>,
@@ -169,15 +171,6 @@ pub struct AgentState {
     /// there was one, or no agent has started yet.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub waiting_since_ms: i64,
-    /// Why the last prune failed; empty if it did not.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub prune_failure: String,
-    /// Why the log could not be packed the last time; empty if it could.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub pack_failure: String,
-    /// Warnings of the last completed round, such as a wrong clock.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub round_warnings: Vec<String>,
     /// The last known values of the metrics.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub metrics: BTreeMap<String, i64>,
@@ -193,12 +186,6 @@ pub struct AgentState {
     /// For each webhook, a hash of its URL.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hook_urls: BTreeMap<String, String>,
-    /// An outage that lasted when the daemon last ran.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub last_outage: String,
-    /// The alarm about a possible loss of data, until a completed round has reported it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unreported_loss: Option<String>,
     /// Its last results of the checks that other agents make too, the newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub observed: Vec<Observation>,
@@ -436,7 +423,18 @@ impl AgentState {
         let object: serde_json::Result<serde_json::Map<_, _>> = serde_json::from_slice(&text);
         object
             .and_then(|object| serde_json::from_value(serde_json::Value::Object(object)))
+            .map(AgentState::with_released_holes)
             .map_err(|error| StateError::Unreadable { path, reason: error.to_string() })
+    }
+
+    /// Release 0.2.0 has the holes of the window among the metrics, as `holeFrom<beginning>`.
+    fn with_released_holes(mut self) -> AgentState {
+        for (name, until_ms) in self.metrics.extract_if(.., |name, _| name.starts_with("hole")) {
+            let from_ms = name.strip_prefix("holeFrom").and_then(|from| from.parse().ok());
+            self.holes.extend(from_ms.map(|from_ms| (from_ms, until_ms)));
+            self.problems.set(Kind::Shortfall, "window", [String::new()]);
+        }
+        self
     }
 
     /// Replaces the state file; it is on disk when this returns.
@@ -519,18 +517,6 @@ impl AgentState {
             .collect();
     }
 
-    /// What should be corrected, but endangers no snapshot yet.
-    pub fn warnings(&self) -> Vec<String> {
-        let mut warnings = self.round_warnings.clone();
-        if !self.prune_failure.is_empty() {
-            warnings.push(format!("the last prune failed: {}", self.prune_failure));
-        }
-        if !self.pack_failure.is_empty() {
-            warnings.push(format!("cannot pack the revision log: {}", self.pack_failure));
-        }
-        warnings
-    }
-
     /// Takes over the run history of `cycle.rs`.
     pub fn set_run_history(&mut self, history: &RunHistory) {
         let ms = |moment: Option<Timestamp>| moment.map_or(0, Timestamp::as_millisecond);
@@ -562,23 +548,6 @@ mod tests {
         let read = AgentState::load(directory.path()).unwrap();
         assert_eq!((read.run_history(), read), (history, state));
         assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
-    }
-
-    /// Released versions read and write an alarm as a text.
-    #[test]
-    fn alarms_are_read_and_written_as_texts() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join(STATE_FILE);
-        std::fs::write(&path, "{\"alarms\": [\"record 7.0 vanished\"]}").unwrap();
-        let state = AgentState::load(directory.path()).unwrap();
-        assert_eq!(
-            *state.alarms,
-            [crate::report::alarm::Alarm::from("record 7.0 vanished".to_owned())]
-        );
-        state.save(directory.path()).unwrap();
-        let written: serde_json::Value =
-            serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
-        assert_eq!(written["alarms"], serde_json::json!(["record 7.0 vanished"]));
     }
 
     #[test]

@@ -7,6 +7,7 @@
 //! repeated.
 
 use super::health::overdue_at;
+use super::hooks::Receivers;
 use super::shared::{CurrentState, Shared};
 use crate::config::machine::host;
 use crate::vaults::damage::DamagedObject;
@@ -66,6 +67,8 @@ pub struct Plan {
     pub renewal: Duration,
     /// The keys whose values readers should hide.
     pub sensitive_prefixes: Vec<String>,
+    /// The receivers of a daemon's hooks.
+    pub receivers: Receivers,
 }
 
 impl Plan {
@@ -133,6 +136,7 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
         locked_stores: plan.locked_stores,
         sensitive_prefixes: plan.sensitive_prefixes,
         lock_margin_ms: plan.lock_margin_ms,
+        receivers: plan.receivers.published(state),
         last_round: last_round(current),
         problems,
         failed_drill: state.drill_failure.as_ref().map(|failure| FailedDrill {
@@ -457,8 +461,8 @@ fn log_epoch(status: &Status) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::alarm::{Alarm, AlarmId};
     use crate::report::health::Problem;
+    use crate::report::problems::{Alarm, Kind};
     use crate::report::state::{AgentState, SnapshotMark};
     use holdfast_policies::zone::Zone;
     use holdfast_vault::chain::Witness;
@@ -484,17 +488,17 @@ mod tests {
             |hour: i64| Timestamp::from_second(1_700_000_000 / 3600 * 3600 + hour * 3600).unwrap();
         let vanished = |snapshot: u64| {
             let text = format!("snapshot {snapshot}: record 7.0 vanished");
-            vec![Alarm::new(AlarmId::SnapshotFinding, text)]
+            vec![Alarm::new(Kind::SnapshotFinding, text)]
         };
-        let state = AgentState {
+        let mut state = AgentState {
             witness: Some(Witness::new("ab".into(), 0, 7, &[3; 32], 99)),
             snapshot: Some(SnapshotMark { number: 6, revision: 99, taken_ms: 5 }),
             last_round_ms: hour(0).as_millisecond(),
             last_attempt_ms: hour(0).as_millisecond() + 9,
-            alarms: vanished(6).into_iter().collect(),
-            round_warnings: vec!["the clocks are apart".into()],
             ..AgentState::default()
         };
+        state.problems.replace(|_| true, vanished(6));
+        state.problems.set(Kind::BackupWarning, "", ["the clocks are apart".into()]);
         let mut current = CurrentState { state, ..CurrentState::default() };
         let ids = |current: &CurrentState| -> Vec<String> {
             let problems = current.health().problems_and_warnings(&rounds, hour(0));
@@ -503,9 +507,9 @@ mod tests {
         let first = ids(&current);
         current.state.note_problems(first.clone().into_iter(), 77);
         // The same finding in the next round.
-        current.state.alarms.replace(|_| true, vanished(8));
+        current.state.problems.replace(|_| true, vanished(8));
         assert_eq!(first, ids(&current));
-        current.state.round_warnings.push("the prune failed".into());
+        current.state.problems.set(Kind::Prune, "", ["denied".into()]);
         let second = ids(&current);
         current.state.note_problems(second.into_iter(), 99);
         let plan = Plan { round: Some(hour(1)), is_scheduled: true, ..Plan::default() };
@@ -521,7 +525,7 @@ mod tests {
             [
                 ("alarm: snapshot 8: record 7.0 vanished", 77),
                 ("the clocks are apart", 77),
-                ("the prune failed", 99)
+                ("the last prune failed: denied", 99)
             ]
         );
         let round = written.last_round.unwrap();

@@ -6,17 +6,14 @@ use super::{MemberSnapshot, Round, RoundError};
 use crate::etcd::member::{Candidate, MemberStatus, NoMember};
 use crate::log::rival::{self, Rule, Twin};
 use crate::log::{Role, copy};
-use crate::report::alarm::{Alarm, AlarmId};
-use crate::report::hooks;
+use crate::report::hooks::{self, Event};
+use crate::report::problems::{Alarm, Kind};
 use crate::report::state::ClusterMark;
 use holdfast_policies::duration::millis;
 use holdfast_policies::history::{self, Admission, Doubts};
 use holdfast_restore::evidence::is_refused;
 use holdfast_vault::Vault;
 use holdfast_vault::snapshot::{IfSuspect, Outcome, SnapshotOptions};
-
-/// How the alarm about a cluster without most of its keys begins.
-const LOST_DATA: &str = "it is not known whether etcd has lost its data";
 
 pub(super) fn postponed(endpoint: String, reason: String) -> RoundError {
     NoMember::NoneUsable(vec![Candidate { endpoint, reason, usable: false }]).into()
@@ -195,7 +192,7 @@ impl Round<'_> {
     ) -> Result<Outcome, RoundError> {
         // The revision log has seen the keys go, or the whole vault has shown the loss already.
         let is_explained = matches!(taken.content, Content::Log(_))
-            || alarms.iter().any(|alarm| alarm.text.starts_with(LOST_DATA));
+            || alarms.iter().any(|alarm| alarm.kind == Kind::LostKeys);
         if !is_explained {
             let wary = SnapshotOptions { if_suspect: IfSuspect::Stop, ..options.clone() };
             let outcome = vault.snapshot(taken.content.source(), &wary).await?;
@@ -212,11 +209,11 @@ impl Round<'_> {
         alarms: &mut Vec<Alarm>,
     ) -> Result<(), RoundError> {
         let text = format!(
-            "{LOST_DATA}: it has fewer than half of the keys of revision {revision}, and has \
-             compacted its history. If that is not intended, restore that revision; snapshot \
-             {number} is kept"
+            "it is not known whether etcd has lost its data: it has fewer than half of the keys \
+             of revision {revision}, and has compacted its history. If that is not intended, \
+             restore that revision; snapshot {number} is kept"
         );
-        self.keep_and_raise(vault, number, text, alarms).await
+        self.keep_and_raise(vault, number, Alarm::new(Kind::LostKeys, text), alarms).await
     }
 
     /// Keeps the snapshot from before a possible loss of data, and raises an alarm. Both must
@@ -226,7 +223,7 @@ impl Round<'_> {
         &self,
         vault: &mut Vault,
         number: u64,
-        text: String,
+        alarm: Alarm,
         alarms: &mut Vec<Alarm>,
     ) -> Result<(), RoundError> {
         self.check_doubt(vault, "it is not known whether etcd has lost writes")?;
@@ -236,18 +233,18 @@ impl Round<'_> {
         if !holds.any(|hold| (hold.snapshot, hold.expires_ms) == (number, until_ms)) {
             vault.hold(number, Vault::SUSPECTED_LOSS, until_ms).await?;
         }
-        alarms.retain(|alarm| alarm.id != AlarmId::SnapshotFinding);
-        alarms.push(Alarm::new(AlarmId::SnapshotFinding, &text));
-        self.keep_suspicion(text);
+        alarms.retain(|alarm| !matches!(alarm.kind, Kind::SnapshotFinding | Kind::LostKeys));
+        self.keep_suspicion(alarm.text.clone());
+        alarms.push(alarm);
         Ok(())
     }
 
     /// Makes this an alarm of the next round that completes. Hooks hear of no second alarm, and the
     /// log's gap is often the first, so they get an event too.
     pub(super) fn keep_suspicion(&self, text: String) {
-        hooks::report_shortfall(self.config, &self.context.shared, &text);
+        hooks::report_event(self.config, &self.context.shared, Event::Shortfall, &text);
         let mut current = self.context.shared.lock();
-        current.state.unreported_loss = Some(text);
+        current.state.problems.set(Kind::SuspectedLoss, "", [text]);
         if let Err(error) = current.save(&self.config.state_directory) {
             tracing::error!(%error, "Cannot write the state file.");
         }

@@ -9,7 +9,7 @@
 use super::{MemberSnapshot, RoundError};
 use crate::etcd::hash;
 use crate::etcd::member::Choice;
-use crate::report::alarm::{Alarm, AlarmId};
+use crate::report::problems::{Alarm, Kind};
 use holdfast_api::client::Client;
 use holdfast_vault::format::ObjectId;
 use holdfast_vault::proto::CatalogueEntry;
@@ -37,7 +37,7 @@ pub(super) async fn raise_alarms(
 ) -> Option<bool> {
     let number = summary.number;
     let finding =
-        |text: String| Alarm::new(AlarmId::SnapshotFinding, format!("snapshot {number}: {text}"));
+        |text: String| Alarm::new(Kind::SnapshotFinding, format!("snapshot {number}: {text}"));
     let listed = summary.findings.iter().take(MOST_FINDINGS);
     alarms.extend(listed.map(|one| finding(one.to_string())));
     let more = summary.findings.len().saturating_sub(MOST_FINDINGS);
@@ -54,7 +54,7 @@ pub(super) async fn raise_alarms(
                  {endpoint} sent, but it answers {answered:08x}; {others}; run `etcdctl endpoint \
                  hashkv --cluster --rev {revision}`"
             );
-            alarms.push(Alarm::new(AlarmId::HashMismatch, text));
+            alarms.push(Alarm::new(Kind::HashMismatch, text));
             Some(false)
         }
         Some(_) => Some(true),

@@ -11,7 +11,7 @@ use super::{Round, RoundError, RoundReport};
 use crate::etcd::continuity::{Continuity, HistoryEnd};
 use crate::etcd::hash;
 use crate::log::{Incident, Role, rival};
-use crate::report::alarm::{Alarm, AlarmId};
+use crate::report::problems::{Alarm, Kind};
 use crate::snapshot::audit::{AuditError, Checksums, Compacted, History, Logged, new_spool};
 use crate::stop::Stop;
 use buckets::OtherBuckets;
@@ -291,6 +291,6 @@ impl Round<'_> {
             }
         };
 
-        report.alarms.push(Alarm::new(AlarmId::RevisionLog, text));
+        report.alarms.push(Alarm::new(Kind::LogIncident, text));
     }
 }

@@ -14,7 +14,7 @@ use crate::etcd::member::Choice;
 use crate::etcd::vote::{self, Ballot, Dissent};
 use crate::etcd::voters::{Voter, Voters};
 use crate::etcd::{hash, survey};
-use crate::report::alarm::{Alarm, AlarmId};
+use crate::report::problems::{Alarm, Kind};
 use holdfast_api::client::Client;
 use holdfast_vault::proto::HashKv;
 use std::rc::Rc;
@@ -58,7 +58,7 @@ impl Agreement {
             self.voters.endpoints(&ids).join(", "),
             failures::RUNBOOK
         );
-        self.is_undecided().then(|| Alarm::new(AlarmId::DamagedMember, text))
+        self.is_undecided().then(|| Alarm::new(Kind::DamagedMember, text))
     }
 
     fn check_source(&self, source: &Choice) -> Result<(), RoundError> {
@@ -128,7 +128,7 @@ impl Round<'_> {
         if agreement.majority.is_some() {
             let mut alarms = self.member_alarms();
             alarms.extend(agreement.alarm());
-            self.context.set_alarms(|id| id == AlarmId::DamagedMember, alarms);
+            self.context.set_alarms(|kind| kind == Kind::DamagedMember, alarms);
         }
         self.agreement.replace(Some(agreement.clone()));
         agreement
@@ -138,7 +138,7 @@ impl Round<'_> {
     pub(super) fn member_alarms(&self) -> Vec<Alarm> {
         let state = &self.context.shared.lock().state;
         let texts = state.failed_members.iter().filter_map(FailedMember::alarm);
-        texts.map(|text| Alarm::new(AlarmId::DamagedMember, text)).collect()
+        texts.map(|text| Alarm::new(Kind::DamagedMember, text)).collect()
     }
 
     /// A client of the configured endpoints or, if members differ, of the best ones.

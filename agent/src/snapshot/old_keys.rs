@@ -16,7 +16,7 @@ use super::take::{Content, blocking};
 use super::{MemberSnapshot, Round, RoundError};
 use crate::etcd::member::Choice;
 use crate::etcd::scrape::Scrape;
-use crate::report::alarm::Alarm;
+use crate::report::problems::{Alarm, Kind};
 use comparison::{Compared, OldKeys, WINDOW_KEYS};
 use holdfast_core::record::KeyValue;
 use holdfast_vault::Vault;
@@ -92,7 +92,7 @@ impl Round<'_> {
              history. If a member has started on an old disk, restore that revision; snapshot \
              {number} is kept"
         );
-        self.keep_and_raise(vault, number, text, alarms).await?;
+        self.keep_and_raise(vault, number, Alarm::new(Kind::SnapshotFinding, text), alarms).await?;
         Ok(None)
     }
 

@@ -12,7 +12,7 @@ use crate::config::UNCHECKED;
 use crate::etcd::contested::{self, Side, Verdict};
 use crate::etcd::voters::Voters;
 use crate::etcd::{failures, v2};
-use crate::report::alarm::{Alarm, AlarmId};
+use crate::report::problems::{Alarm, Kind};
 use holdfast_core::versions::too_old_warning;
 use holdfast_policies::clocks::Agreement;
 use holdfast_vault::Vault;
@@ -32,7 +32,7 @@ impl Round<'_> {
         options: SnapshotOptions,
     ) -> Result<Stored, RoundError> {
         let options = SnapshotOptions { linearizable: taken.reached, ..options };
-        let corrupt = taken.alarms.iter().map(|text| Alarm::new(AlarmId::CorruptCluster, text));
+        let corrupt = taken.alarms.iter().map(|text| Alarm::new(Kind::CorruptCluster, text));
         let mut alarms = Vec::from_iter(corrupt);
         let agreement = self.agreement().await?;
         let outcome = self.timed("write", self.write(vault, taken, &options, &mut alarms)).await?;
@@ -46,7 +46,7 @@ impl Round<'_> {
         }
         for ((main, sub), verdict) in &verdicts {
             let text = format!("record {main}.{sub} is contested: {}", verdict.text);
-            alarms.push(Alarm::new(AlarmId::ContestedRecord, text));
+            alarms.push(Alarm::new(Kind::ContestedRecord, text));
         }
         let has = |side| verdicts.iter().any(|(_, verdict)| verdict.side == side);
         if has(Side::Older) {
@@ -106,7 +106,8 @@ impl Round<'_> {
     async fn judge_source(&self, taken: &MemberSnapshot, report: &mut RoundReport) {
         let version = &taken.choice.status.version;
         let v2_keys = v2::find(&self.config.etcd, &taken.client, version).await;
-        let v2_keys = v2::warning(v2_keys, &self.context.shared.lock().state.round_warnings);
+        let v2_keys = v2::warning(v2_keys, self.context.has_problem(Kind::V2Keys));
+        self.context.shared.set_problem(Kind::V2Keys, "", v2_keys.as_ref().map(|_| String::new()));
         report.fall_short(Cause::Unsupported, v2_keys);
         report.fall_short(Cause::Quorum, (!taken.linearizable).then_some(NO_QUORUM));
         report.fall_short(Cause::Unsupported, too_old_warning(version));
@@ -125,13 +126,13 @@ impl Round<'_> {
             return Ok(Outcome::Late { reason: UNCHECKED.to_owned() });
         }
         self.check_end_of_log(vault).await?;
-        let earlier_loss = self.context.shared.lock().state.unreported_loss.clone();
+        let earlier_loss = self.state.problems.causes(Kind::SuspectedLoss, "").to_vec();
         let outcome = self.continue_or_fork(vault, (taken, &processes), options, alarms).await;
         match &outcome {
             // The refusal is the alarm. What this round has suspected is not true of the cluster
             // that a later round accepts.
             Err(RoundError::Empty { .. } | RoundError::Unrelated { .. }) => {
-                self.context.shared.lock().state.unreported_loss = earlier_loss;
+                self.context.shared.set_problem(Kind::SuspectedLoss, "", earlier_loss);
             }
             Err(_) | Ok(Outcome::Late { .. }) => {}
             Ok(_) => self.note_processes(&processes),
@@ -206,7 +207,7 @@ impl Round<'_> {
         let text = format!(
             "the cluster's history differs from the vault's since revision {fork}: {reason}"
         );
-        alarms.push(Alarm::new(AlarmId::NewLineage, text));
+        alarms.push(Alarm::new(Kind::NewTimeline, text));
         let options =
             SnapshotOptions { new_lineage: Some(reason), is_confirmed, ..options.clone() };
         let outcome = vault.snapshot(taken.content.source(), &options).await?;
@@ -254,5 +255,5 @@ fn clock_alarm(summary: &Summary) -> Option<Alarm> {
     };
     let text =
         format!("{skew}: set the clock; nothing is deleted when the difference exceeds 10 minutes");
-    Some(Alarm::new(AlarmId::ClockSkew, text))
+    Some(Alarm::new(Kind::ClockSkew, text))
 }

@@ -3,7 +3,7 @@
 
 use crate::context::Context;
 use crate::log::{LogLink, Role};
-use crate::report::outage::Part;
+use crate::report::problems::Kind;
 use crate::vaults::OpenError;
 use holdfast_policies::health::Check;
 use holdfast_restore::control_plane::collect::collect;
@@ -22,7 +22,6 @@ use tokio::time::{Instant, sleep};
 const LOOK_EVERY: Duration = Duration::from_secs(3);
 /// How often the stored version is read, and replaced if it is damaged.
 const PROVE_EVERY: Duration = Duration::from_secs(900);
-const PART: &str = "the vault lacks files of this node";
 
 #[derive(Debug, thiserror::Error)]
 enum Failure {
@@ -102,7 +101,8 @@ async fn store(context: &Context, node: &NodeFiles, is_recognised: bool) -> Resu
 pub(crate) async fn store_once(context: &Context) -> Vec<String> {
     let Some(node) = read(context).await else { return Vec::new() };
     let problem = store(context, &node, true).await.err().map(|error| error.to_string());
-    let problem = problem.or_else(|| omissions(&node)).map(|text| format!("{PART}: {text}"));
+    let problem =
+        problem.or_else(|| omissions(&node)).map(|text| Kind::NodeFiles.describe("", &text));
     Vec::from_iter(context.checked(Check::Files, &node.node, problem))
 }
 
@@ -119,7 +119,8 @@ pub(crate) async fn wait_for_first(context: &Context) {
 /// Never ends, unless no files are to be stored.
 pub(crate) async fn keep(context: &Context, link: &LogLink) {
     let Some(mut known) = read(context).await else { return };
-    let (mut outage, mut due, mut problem) = (context.outage(PART), Instant::now(), None);
+    let (mut attempts, mut due, mut problem) =
+        (context.attempts(Kind::NodeFiles, ""), Instant::now(), None);
     loop {
         let round_ms = *link.last_round_ms.borrow();
         if Instant::now() >= due && round_ms != 0 && !link.is_outsider() {
@@ -129,16 +130,15 @@ pub(crate) async fn keep(context: &Context, link: &LogLink) {
                 + if stored.is_ok() {
                     PROVE_EVERY
                 } else {
-                    (outage.lasted() / 10).min(PROVE_EVERY)
+                    (attempts.lasted() / 10).min(PROVE_EVERY)
                 };
             problem = stored.err().map(|error| error.to_string()).or_else(|| omissions(&known));
             if problem.is_none() {
-                outage.ended();
-                context.works(Part::Files);
+                attempts.succeeded();
                 context.checked(Check::Files, &known.node, None);
             }
         }
-        problem.iter().for_each(|problem| outage.note(problem));
+        problem.iter().for_each(|problem| attempts.note(problem));
         // Files that still change are being edited or renewed, and get up to a minute for that.
         for _ in 0..20 {
             sleep(LOOK_EVERY).await;

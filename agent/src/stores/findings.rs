@@ -9,6 +9,7 @@ use super::nodes;
 use crate::context::Context;
 use crate::log::{LogLink, Role};
 use crate::report::metrics::{gauge, seconds};
+use crate::report::problems::Kind;
 use crate::report::shared::Seen;
 use crate::vaults::damage::{self, DamagedObject};
 use holdfast_policies::health::{Check, Observation, Outcome, Subject, Verdict, assess};
@@ -206,8 +207,12 @@ async fn has_news(context: &Context) -> bool {
 }
 
 fn is_due(context: &Context, role: Role) -> bool {
+    if role == Role::Standby && context.has_own_receivers() {
+        return true;
+    }
     let (current, now) = (context.shared.lock(), jiff::Timestamp::now());
     role == Role::Active
+        || current.state.problems.has(Kind::StoreUnreachable)
         || role == Role::Undecided && !current.has_other_writer(now)
         || !current.health().evaluate(&context.rounds(), now).ok
 }

@@ -5,7 +5,7 @@
 
 use crate::context::Context;
 use crate::log::{LogLink, Role};
-use crate::report::outage::Part;
+use crate::report::problems::Kind;
 use crate::vaults::{self, OpenError};
 use futures::future::join_all;
 use holdfast_policies::health::Check;
@@ -68,9 +68,12 @@ pub(crate) async fn keep(context: &Context, link: &LogLink) {
 pub(crate) async fn extend_once(context: &Context) -> Vec<String> {
     let mut texts = Vec::new();
     for mut store in all(context) {
-        let failure = store.look().await.err().map(|error| (store.failing(), error.to_string()));
-        let hidden = store.hidden.as_ref().map(|hidden| (store.hiding(), hidden.to_string()));
-        let all = failure.into_iter().chain(hidden).map(|(part, text)| format!("{part}: {text}"));
+        let failure = store.look().await.err().map(|error| (Kind::ObjectLocks, error.to_string()));
+        let hidden = store.hidden.as_ref().map(|hidden| (Kind::HiddenObjects, hidden.to_string()));
+        let all = failure
+            .into_iter()
+            .chain(hidden)
+            .map(|(kind, text)| kind.describe(&store.address, &text));
         let problem = all.reduce(|first, second| format!("{first}; {second}"));
         texts.extend(context.checked(Check::Locks, &store.address, problem));
     }
@@ -78,22 +81,14 @@ pub(crate) async fn extend_once(context: &Context) -> Vec<String> {
 }
 
 impl LockedStore<'_> {
-    fn failing(&self) -> String {
-        format!("cannot extend the object locks in {}", self.address)
-    }
-
-    fn hiding(&self) -> String {
-        format!("objects are hidden in {}", self.address)
-    }
-
     fn interval(&self) -> Duration {
         Duration::from_millis(self.policy.interval_ms().unsigned_abs())
     }
 
     async fn keep(mut self, link: &LogLink) {
         let (mut commits, mut log) = (self.context.vault.commits(), link.stored_place.subscribe());
-        let (mut failing, mut hiding) =
-            (self.context.outage(self.failing()), self.context.outage(self.hiding()));
+        let mut failing = self.context.attempts(Kind::ObjectLocks, &self.address);
+        let mut hiding = self.context.attempts(Kind::HiddenObjects, &self.address);
         let (mut next_look, mut committed) = (Instant::now(), Instant::now());
         let usual = self.interval().min(LOOK_EVERY);
         loop {
@@ -108,27 +103,25 @@ impl LockedStore<'_> {
             }
             if link.role() == Role::Standby && self.is_left_to_writer().await {
                 self.context.metrics.locks.forget(&self.address);
-                failing.ended();
-                hiding.ended();
-                self.context.works(Part::Locks(self.number));
+                failing.succeeded();
+                hiding.succeeded();
                 next_look = Instant::now() + usual;
                 continue;
             }
             if Instant::now() >= next_look {
                 let (was_hidden, looked) = (self.hidden.is_some(), self.look().await);
                 match &looked {
-                    Ok(()) => failing.ended(),
+                    Ok(()) => failing.succeeded(),
                     Err(error) => failing.note(&error.to_string()),
                 }
                 match &self.hidden {
                     // The first sight may be that of a prune at the same moment.
                     Some(hidden) if was_hidden => hiding.raise(&hidden.to_string()),
                     Some(_) => self.passed = None,
-                    None => hiding.ended(),
+                    None => hiding.succeeded(),
                 }
                 if looked.is_ok() && self.hidden.is_none() {
                     self.context.checked(Check::Locks, &self.address, None);
-                    self.context.works(Part::Locks(self.number));
                 }
                 let head = self.vault.as_ref().map_or(0, |vault| vault.head().number);
                 let is_behind = head < *commits.borrow() && committed.elapsed() < LOOK_EVERY;

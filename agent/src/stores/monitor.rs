@@ -8,10 +8,10 @@ use super::promise::{Window, known_damage};
 use super::{is_daily_check_due, repair};
 use crate::context::Context;
 use crate::log::{LogLink, Role};
-use crate::report::outage::{Outage, Part};
+use crate::report::attempts::Attempts;
+use crate::report::problems::Kind;
 use crate::vaults::{self, OpenError, VaultPlace, damage};
 use holdfast_policies::clocks::RESTORE_FUTURE_MS;
-use holdfast_restore::readiness::RECOVERY_KEY;
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::clock::{Clock, SystemClock};
@@ -48,9 +48,9 @@ pub(super) struct Monitor<'a> {
     log: Option<Log>,
     /// The same for the chain, if that check has passed, and when it was last read whole.
     chain: Option<(Chain, i64)>,
-    recovery_key: Outage<'a>,
+    recovery_key: Attempts<'a>,
     /// A running agent has the chain in memory, so only its next start would fail.
-    gap: Outage<'a>,
+    gap: Attempts<'a>,
     window: Window,
     has_just_repaired: bool,
     pause: Duration,
@@ -98,8 +98,8 @@ fn interval(context: &Context) -> Duration {
 impl<'a> Monitor<'a> {
     pub(super) fn new(context: &'a Context, store_number: usize) -> Monitor<'a> {
         let due = Instant::now() + interval(context);
-        let recovery_key = context.outage(RECOVERY_KEY);
-        let gap = context.outage("the vault has lost a part of its chain");
+        let recovery_key = context.attempts(Kind::RecoveryKey, "");
+        let gap = context.attempts(Kind::ChainGap, "");
         Monitor {
             context,
             store_number,
@@ -156,7 +156,7 @@ impl<'a> Monitor<'a> {
     }
 
     async fn look(&mut self, newest: Option<(u64, i64)>) -> Result<Verdict, CheckError> {
-        let Context { config, metrics, .. } = self.context;
+        let Context { config, shared, .. } = self.context;
         let Some(place) = self.place().transpose()? else { return Ok(Verdict::Unknown) };
         let now_ms = SystemClock.now_ms();
         let known = self.chain.take().filter(|(_, read_ms)| !is_daily_check_due(*read_ms, now_ms));
@@ -196,17 +196,17 @@ impl<'a> Monitor<'a> {
         if let Some(point) = found.recovery_point().filter(|_| is_shown)
             && point.time_ms <= latest_ms
         {
-            metrics.log.stored(vault.store().address(), point.time_ms);
+            shared.note_recovery_point(vault.store().address(), point.time_ms);
         }
         if self.store_number == 0 {
             match vault.chain().gaps().first() {
                 Some(gap) => self.gap.note(&format!("{gap}; {GAP_ADVICE}")),
-                None => self.gap.ended(),
+                None => self.gap.succeeded(),
             }
             self.note_damage(&mut vault, &found).await?;
             match vault.recovery_key_problem(vault.other_recovery_key()).await {
                 Some(text) => self.recovery_key.raise(&text),
-                None => self.recovery_key.ended(),
+                None => self.recovery_key.succeeded(),
             }
             if problem.is_none() {
                 self.window.check(self.context, &vault, &found).await;
@@ -268,17 +268,16 @@ fn lacks_end(vault: &Vault, found: &Restorable, (own, wanted): (u64, i64)) -> Op
 /// Watches the vault's own store, and asks for a round when it has lost something. Never ends.
 pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
     let (mut monitor, mut commits) = (Monitor::new(context, 0), context.vault.commits());
-    if context.is_unproven(Part::Vault) || context.metrics.log.shortfalls.any() {
+    let kinds = [Kind::VaultLoss, Kind::ChainGap, Kind::RecoveryKey, Kind::Shortfall];
+    let has_problem = || kinds.iter().any(|kind| context.has_problem(*kind));
+    if has_problem() {
         monitor.due = Instant::now();
     }
     let mut requests = link.check_wanted.subscribe();
-    let mut outage = context.outage("the vault cannot restore its newest state");
+    let mut attempts = context.attempts(Kind::VaultLoss, "");
     let (mut was_problem, mut is_asked, mut next_round) = (false, false, Instant::now());
     loop {
-        let is_open = was_problem
-            || monitor.recovery_key.is_alarm()
-            || monitor.gap.is_alarm()
-            || context.metrics.log.shortfalls.any();
+        let is_open = was_problem || has_problem();
         let is_eager = is_open || context.config.revision_log.is_some();
         tokio::select! {
             _ = commits.changed(), if is_eager => {}
@@ -301,14 +300,11 @@ pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
         };
         match &verdict {
             Verdict::Unknown => continue,
-            Verdict::Sound => {
-                outage.ended();
-                context.works(Part::Vault);
-            }
+            Verdict::Sound => attempts.succeeded(),
             // The first one may come from a prune or a commit at the same moment.
             Verdict::Problem(_) if !was_problem => {}
             Verdict::Problem(text) => {
-                outage.raise(text);
+                attempts.raise(text);
                 if Instant::now() >= next_round && context.shared.lock().state.failures == 0 {
                     next_round = Instant::now()
                         + context.config.schedule.longest_retry.max(interval(context));

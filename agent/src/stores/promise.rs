@@ -1,16 +1,19 @@
 //! Compares the vault with its policy's promise, repairs what it can, and reports the shortfalls.
 //!
 //! All of the window is looked at once a day, when the known damage changes, and when a prune or a
-//! pack fails. A shortfall is a metric. The hooks are told once of those that are no alarm of this
+//! pack fails. A shortfall fails no health check. The hooks are told once of those that are no alarm of this
 //! agent already.
 
 use super::{is_daily_check_due, repair};
 use crate::context::Context;
 use crate::log::Role;
-use crate::report::{hooks, notes};
+use crate::report::hooks::{self, Event};
+use crate::report::notes;
+use crate::report::problems::Kind;
+use crate::report::state::AgentState;
 use crate::vaults::damage;
 use holdfast_policies::duration::millis;
-use holdfast_policies::promise::{Found, Hole, shortfalls};
+use holdfast_policies::promise::{Found, Hole, Shortfall, shortfalls};
 use holdfast_restore::accepted::Accepted;
 use holdfast_restore::evidence::object_name;
 use holdfast_restore::promise::{describe, holes, log_end_ms, of_policy};
@@ -26,6 +29,9 @@ use tokio::time::Instant;
 
 /// The pause before a repair is tried again for which a replica could not be read.
 const REPAIR_RETRY: Duration = Duration::from_secs(3600);
+
+/// The shortfalls of one kind that are remembered one by one. Older holes count as one.
+const MAX_SHORTFALLS: usize = 64;
 
 /// What is known of the vault's window.
 #[derive(Debug, Default)]
@@ -44,7 +50,8 @@ pub(super) struct Window {
 impl Window {
     pub(super) fn new(context: &Context) -> Window {
         // The holes of the last run are found again at once.
-        let had_holes = context.metrics.log.shortfalls.of("window") > 0;
+        let had_holes =
+            !context.shared.lock().state.problems.causes(Kind::Shortfall, "window").is_empty();
         Window { examined: (!had_holes).then(BTreeSet::new), ..Window::default() }
     }
 
@@ -98,13 +105,17 @@ impl Window {
         let mut promise = of_policy(chain, &context.known_policy(chain), log_age_ms);
         promise.snapshot_age_ms = snapshot_age_ms(context);
         let all = shortfalls(&promise, &found, now_ms);
-        let grown = context.metrics.log.shortfalls.show(&all);
+        let grown = {
+            let mut current = context.shared.lock();
+            current.has_checked_promise = true;
+            record(&mut current.state, &all)
+        };
         for (kind, text) in describe(vault.store().address(), &all) {
             // Its own log and its own replicas raise alarms when they fail.
             let has_alarm = kind == "replica" || kind == "log_writer" && own_log.is_some();
             if grown.contains(&kind) && !has_alarm {
                 tracing::error!(shortfall = text, "The vault does not keep its promise.");
-                hooks::report_shortfall(&context.config, &context.shared, &text);
+                hooks::report_event(&context.config, &context.shared, Event::Shortfall, &text);
             }
         }
         context.shared.changed.notify_one();
@@ -115,7 +126,7 @@ impl Window {
     fn replica_times(&self, context: &Context) -> Vec<(String, i64)> {
         let addresses = context.config.vault.replica_addresses().unwrap_or_default();
         let with_time = |address: String| {
-            let time_ms = context.metrics.log.recovery_point_ms(&address);
+            let time_ms = context.shared.lock().recovery_points_ms.get(&address).copied();
             Some((address, time_ms.or(self.keeps_replicas_since_ms)?))
         };
         addresses.iter().map(ToString::to_string).filter_map(with_time).collect()
@@ -129,8 +140,8 @@ impl Window {
     ) -> Result<(), SnapshotError> {
         let (last_ms, has_failed_job) = {
             let state = &context.shared.lock().state;
-            let failures = [&state.prune_failure, &state.pack_failure];
-            (state.last_log_check_ms, failures.iter().any(|failure| !failure.is_empty()))
+            let has_failed = state.problems.has(Kind::Prune) || state.problems.has(Kind::Pack);
+            (state.last_log_check_ms, has_failed)
         };
         // A prune and a pack read older parts of the log, which no other check does.
         let is_new_failure = has_failed_job && !self.knows_failed_job;
@@ -175,6 +186,31 @@ impl Window {
     }
 }
 
+/// Puts the shortfalls into the state, and gives the kinds that have a new one.
+fn record(state: &mut AgentState, shortfalls: &[Shortfall]) -> Vec<&'static str> {
+    let mut holes = Vec::from_iter(shortfalls.iter().filter_map(|shortfall| match shortfall {
+        Shortfall::Window(hole) => Some((hole.from_ms, hole.until_ms)),
+        _ => None,
+    }));
+    holes.sort_unstable();
+    let is_known =
+        |hole: &(i64, i64)| state.holes.iter().any(|known| known.0 <= hole.0 && hole.1 <= known.1);
+    let has_new_hole = !holes.iter().all(is_known);
+    if holes.len() > MAX_SHORTFALLS {
+        holes.drain(..holes.len() - MAX_SHORTFALLS);
+        holes[0].0 = i64::MIN;
+    }
+    state.holes = holes;
+    let has_new = |kind: &&'static str| {
+        let own = shortfalls.iter().filter(|shortfall| shortfall.kind() == *kind);
+        let count = own.take(MAX_SHORTFALLS).count();
+        let before = state.problems.causes(Kind::Shortfall, kind).len();
+        state.problems.set(Kind::Shortfall, kind, vec![String::new(); count]);
+        before < count || *kind == "window" && has_new_hole
+    };
+    Shortfall::KINDS.into_iter().filter(has_new).collect()
+}
+
 /// What the vault can restore, by a listing of all of its log.
 async fn whole(context: &Context, chain: &Chain) -> Result<Restorable, SnapshotError> {
     chain.damage().adopt_findings(known_damage(context, chain));
@@ -210,4 +246,37 @@ fn snapshot_age_ms(context: &Context) -> Option<i64> {
     let now = jiff::Timestamp::now();
     let overdue = crate::report::health::overdue_at(now, &context.rounds())?;
     Some(overdue.as_millisecond() - now.as_millisecond())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hole(from_ms: i64, until_ms: i64) -> Shortfall {
+        Shortfall::Window(Hole::new(from_ms, until_ms, "lost".to_owned()))
+    }
+
+    #[test]
+    fn a_hole_is_new_once_and_again_when_it_grows_also_over_restarts() {
+        let (folder, unknown) = (tempfile::tempdir().unwrap(), Shortfall::UnknownWindow("".into()));
+        let many = Vec::from_iter((9..500).map(|at| hole(2 * at, 2 * at + 1)));
+        for (step, (found, is_new)) in [
+            (vec![unknown], true),
+            (vec![hole(1, 2)], true),
+            (vec![hole(1, 2)], false),
+            (vec![hole(1, 3), hole(7, 8)], true),
+            // One expires while another one appears.
+            (vec![hole(3, 5), hole(7, 8)], true),
+            (many.clone(), true),
+            (many, false),
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            let mut state = AgentState::load(folder.path()).unwrap();
+            assert_eq!(record(&mut state, &found) == ["window"], is_new, "step {step}");
+            assert!(state.holes.len() <= MAX_SHORTFALLS);
+            state.save(folder.path()).unwrap();
+        }
+    }
 }

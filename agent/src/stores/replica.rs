@@ -10,7 +10,7 @@ use super::stand_in::StandIn;
 use crate::context::Context;
 use crate::log::{LogLink, Place, Role, Sealed};
 use crate::report::notes;
-use crate::report::outage::Part;
+use crate::report::problems::Kind;
 use crate::report::state::LastCopy;
 use crate::vaults::{OpenError, VaultPlace};
 use futures::future::join_all;
@@ -102,7 +102,7 @@ pub(crate) async fn copy_once(context: &Context) -> Vec<String> {
     let mut failed = Vec::new();
     for replica in all(context, &LogLink::default()) {
         if let Err(error) = replica.copy(false).await {
-            let text = format!("{}: {error}", replica.part("the vault"));
+            let text = Kind::ReplicaCopy.describe(replica.address(), &error.to_string());
             failed.extend(context.checked(Check::Replica, replica.address(), Some(text)));
         }
     }
@@ -114,10 +114,6 @@ impl Replica<'_> {
         &self.context.config.vault.replicas[self.index]
     }
 
-    fn part(&self, what: &str) -> String {
-        format!("cannot copy {what} to {}", self.address())
-    }
-
     /// Whether the log's writer is another agent, which keeps this replica too.
     fn is_left_to_writer(&self) -> bool {
         self.link.role() == Role::Standby && !self.stand_in.is_needed()
@@ -126,9 +122,8 @@ impl Replica<'_> {
     async fn keep_chain(&self) {
         let link = self.link;
         let mut commits = self.context.vault.commits();
-        // The log may have taken over before this thread began.
-        let part = Part::Replica(self.index + 1);
-        if *commits.borrow() > 0 || self.context.is_unproven(part) {
+        // The vault may have opened before this thread began.
+        if *commits.borrow() > 0 {
             commits.mark_changed();
         }
 
@@ -142,24 +137,26 @@ impl Replica<'_> {
                 () = tokio::time::sleep(longest) => Cause::Routine,
             }
         };
-        let mut outage = self.context.outage(self.part("the vault"));
+        let mut attempts = self.context.attempts(Kind::ReplicaCopy, self.address());
         loop {
             let cause = until_due(COPY_EVERY).await;
             while (cause == Cause::Command || !self.is_left_to_writer())
                 && let Err(error) = self.copy(cause != Cause::Routine).await
             {
-                outage.failed(&error).await;
+                attempts.failed(&error).await;
                 if matches!(error, ReplicaError::Unavailable(_)) {
                     // Trying again at once would only read the damaged object again. One
                     // early attempt raises the alarm.
                     let early = self.context.config.timings.outage_after;
-                    until_due(if outage.is_alarm() { COPY_EVERY } else { early }).await;
+                    until_due(if attempts.is_problem() { COPY_EVERY } else { early }).await;
                 }
             }
-            outage.ended();
+            attempts.succeeded();
             // Otherwise the check that follows the copy tells.
             if self.is_left_to_writer() {
-                self.context.works(part);
+                for kind in [Kind::ReplicaLog, Kind::ReplicaLoss] {
+                    self.context.shared.set_problem(kind, self.address(), None);
+                }
             }
         }
     }
@@ -258,8 +255,8 @@ impl Replica<'_> {
     async fn keep_log(&self) {
         let (mut sealed, mut ready) = (self.link.sealed.subscribe(), self.ready.subscribe());
         let address = self.address();
-        let mut outage = self.context.outage(self.part("the revision log"));
-        let mut loss = self.context.outage(format!("{address} cannot restore its newest state"));
+        let mut attempts = self.context.attempts(Kind::ReplicaLog, address);
+        let mut loss = self.context.attempts(Kind::ReplicaLoss, address);
         let mut monitor = Monitor::new(self.context, self.index + 1);
         let (mut copied, mut proven, mut is_fresh) = ((0, 0), None, false);
         loop {
@@ -273,21 +270,21 @@ impl Replica<'_> {
                 let next = (copied.0, copied.1 + 1).max((newest.place.0, 1));
                 match copy_log(newest, next, &store).await {
                     Ok(is_there) => {
-                        outage.ended();
+                        attempts.succeeded();
                         copied = next;
                         if !is_there {
                             (proven, monitor.due) = (None, Instant::now());
                         }
                     }
-                    Err(error) => outage.failed(error).await,
+                    Err(error) => attempts.failed(error).await,
                 }
                 continue;
             }
+            attempts.succeeded();
             let stretch = newest.as_ref().map(|newest| (newest.place.0, newest.unbroken_after));
             let is_doubted = is_fresh || proven.is_some_and(|proven| proven != stretch);
             if self.is_left_to_writer() {
-                loss.ended();
-                self.context.works(Part::Replica(self.index + 1));
+                loss.succeeded();
                 monitor = Monitor::new(self.context, self.index + 1);
                 proven = None;
             } else if is_doubted || Instant::now() >= monitor.due {
@@ -295,10 +292,7 @@ impl Replica<'_> {
                     monitor.check(newest.as_ref().map(|one| (one.place.0, one.through))).await;
                 proven = (verdict == Verdict::Sound).then_some(stretch);
                 match verdict {
-                    Verdict::Sound => {
-                        loss.ended();
-                        self.context.works(Part::Replica(self.index + 1));
-                    }
+                    Verdict::Sound => loss.succeeded(),
                     Verdict::Unknown => {}
                     Verdict::Problem(text) => {
                         loss.note(&text);
@@ -309,7 +303,7 @@ impl Replica<'_> {
                 }
                 is_fresh = false;
             } else if let (Some(newest), Some(_)) = (newest, proven) {
-                self.context.metrics.log.stored(store.address(), newest.complete_ms);
+                self.context.shared.note_recovery_point(store.address(), newest.complete_ms);
             }
             tokio::select! {
                 _ = sealed.changed() => {}

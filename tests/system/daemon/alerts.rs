@@ -216,7 +216,7 @@ async fn a_restart_in_an_outage_is_no_recovery() {
         agent.wait("repeated failures", |_| fails() >= failed + 2).await;
         agent.signal("TERM");
         agent.ended().await;
-        assert!(std::fs::read_to_string(&file).unwrap().contains("lastOutage"));
+        assert!(std::fs::read_to_string(&file).unwrap().contains("no keys"));
     }
     assert!(beats() <= before + 1, "only one that was on its way may arrive");
     rename(&site, "away", "vault");

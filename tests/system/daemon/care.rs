@@ -1,6 +1,7 @@
 //! The care of a running etcd: `doctor`, `top`, `reclaim`, and the same in the daemon.
 
 mod findings;
+mod receivers;
 mod reclaim;
 
 use super::logged::{prepare, put, write};

@@ -395,7 +395,7 @@ async fn agents_of_two_versions_share_a_vault_in_both_roles() {
         writer.stored(write(&etcd.client(), [put("logged", "", 0)]).await).await;
         let mut standby = Agent::start_as(second, &other, &[]);
         standby.logged("Standby").await;
-        let both = ["its replica is away", "it could not be done"];
+        let both = ["cannot copy the vault to", "it could not be done"];
         for (program, count) in [(&new, 2), (&old, if *first == new { 2 } else { 1 })] {
             eventually(async || {
                 let mut status = tokio::process::Command::new(program);

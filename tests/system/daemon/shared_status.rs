@@ -14,6 +14,7 @@ use holdfast_vault::status;
 use std::path::PathBuf;
 
 const GAP: &str = "the stored revision log is incomplete";
+const NOT_WRITTEN: &str = "its agent does not write it";
 const DRILL: &str = "the last drill failed";
 
 /// Two nodes on which no round is due.
@@ -51,8 +52,10 @@ fn status_file(site: &Site) -> PathBuf {
 /// Configures a replica that cannot work, as an outage that has been reported before.
 pub(super) fn break_replica(site: &Site) {
     std::fs::write(site.path("replica"), "no folder").unwrap();
-    configure(site, "", &format!("  replicas: file://{}\n", site.path("replica").display()));
-    set_state(site, "lastOutage", "its replica is away".into());
+    let replica = format!("file://{}", site.path("replica").display());
+    configure(site, "", &format!("  replicas: {replica}\n"));
+    let problem = serde_json::json!({"kind": "replica_copy", "subject": replica, "cause": "away"});
+    set_state(site, "problems", vec![problem].into());
 }
 
 async fn until_status(site: &Site, text: &str, has_it: bool) {
@@ -168,23 +171,24 @@ async fn restarts_of_a_standby_keep_the_outage_of_the_writer() {
     break_replica(&site);
     let mut first = active(&site).await;
     first.stored(write(&etcd.client(), [put("logged", "", 0)]).await).await;
-    until_status(&site, "its replica is away", true).await;
-    assert_outlasts_a_round(&site, "its replica is away").await;
+    until_status(&site, "cannot copy the vault to", true).await;
+    assert_outlasts_a_round(&site, "cannot copy the vault to").await;
 
     let closed = format!("http://127.0.0.1:{}", free_ports().client);
     reconfigure(&other, &etcd.endpoint(), &closed);
     for outage in ["etcd is away", "etcd is still away"] {
-        set_state(&other, "lastOutage", outage.into());
+        let problem = serde_json::json!({"kind": "log_watch", "cause": outage});
+        set_state(&other, "problems", vec![problem].into());
         let _second = Agent::start(&other, &[]);
         until_status(&site, outage, true).await;
         let status = on_vault(&site, "status").await.out;
-        assert!(status.contains("its replica is away"), "{status}");
+        assert!(status.contains("cannot copy the vault to"), "{status}");
     }
     reconfigure(&other, &closed, &etcd.endpoint());
     let _second = Agent::start(&other, &[]);
     until_status(&site, "etcd is still away", false).await;
     let status = on_vault(&site, "status").await;
-    assert!(!status.succeeded && status.out.contains("its replica is away"), "{}", status.out);
+    assert!(!status.succeeded && status.out.contains("cannot copy the vault to"), "{}", status.out);
 }
 
 #[tokio::test]
@@ -194,7 +198,7 @@ async fn the_writer_puts_back_the_problems_that_a_status_has_lost() {
     break_replica(&site);
     let mut agent = active(&site).await;
     agent.stored(write(&etcd.client(), [put("logged", "", 0)]).await).await;
-    assert_outlasts_a_round(&site, "its replica is away").await;
+    assert_outlasts_a_round(&site, "cannot copy the vault to").await;
     // A write that was due anyway can hide the first loss.
     for _ in 0..2 {
         std::fs::copy(site.path("earlier"), site.path("copy")).unwrap();
@@ -202,7 +206,7 @@ async fn the_writer_puts_back_the_problems_that_a_status_has_lost() {
         // Earlier versions read only this object.
         eventually(async || {
             let stored = format!("{:?}", open(&site, None).await.read_status().await);
-            stored.contains("its replica is away").then_some(()).ok_or(stored)
+            stored.contains("cannot copy the vault to").then_some(()).ok_or(stored)
         })
         .await;
     }
@@ -265,7 +269,7 @@ async fn a_displaced_writer_takes_its_problems_back() {
     reconfigure(&other, &etcd.endpoint(), &chosen.endpoint());
     break_replica(&site);
     let mut first = active(&site).await;
-    until_status(&site, "its replica is away", true).await;
+    until_status(&site, "cannot copy the vault to", true).await;
     let config = other.path("agent.yaml").display().to_string();
     other.succeed(&["agent", "--once", "--take-over", "--config", &config]).await;
     let _second = active(&other).await;
@@ -276,4 +280,20 @@ async fn a_displaced_writer_takes_its_problems_back() {
         (status.succeeded && !status.out.contains("is away")).then_some(()).ok_or(status.out)
     })
     .await;
+}
+
+#[tokio::test]
+#[ignore = "needs faketime"]
+async fn a_writer_that_has_stopped_is_missed_long_before_its_log_is_overdue() {
+    let (etcd, site, other) = two_nodes().await;
+    let mut first = active(&site).await;
+    first.stored(write(&etcd.client(), [put("logged", "", 0)]).await).await;
+    first.signal("TERM");
+    first.ended().await;
+    let mut later = site.neighbour();
+    shift_clock(&mut later, 30, StoreClock::Right);
+    let status = on_vault(&later, "status").await;
+    assert!(!status.succeeded && status.out.contains(NOT_WRITTEN), "{}", status.out);
+    let _second = active(&other).await;
+    until_status(&later, NOT_WRITTEN, false).await;
 }

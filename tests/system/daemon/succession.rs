@@ -2,6 +2,7 @@
 
 use super::logged::*;
 use super::running::Agent;
+use holdfast_agent::report::problems::Kind;
 use holdfast_agent::report::state::AgentState;
 use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
@@ -489,7 +490,7 @@ async fn a_suspected_loss_is_reported_although_the_agent_was_killed_after_its_co
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     let mut state = AgentState::load(&site.path("state")).unwrap();
-    state.unreported_loss = Some("etcd may have lost its data".to_owned());
+    state.problems.set(Kind::SuspectedLoss, "", ["etcd may have lost its data".to_owned()]);
     state.save(&site.path("state")).unwrap();
     assert!(site.back_up().await.out.contains("ALARM: etcd may have lost"));
     assert!(!site.back_up().await.out.contains("ALARM"));

@@ -4,7 +4,7 @@ use super::{ASK_EVERY, Error};
 use crate::config::Config;
 use crate::etcd::continuity::{Continuity, HistoryEnd};
 use crate::log::rival;
-use crate::report::alarm::AlarmId;
+use crate::report::problems::Kind;
 use crate::report::state::AgentState;
 use crate::snapshot::RoundReport;
 use futures::future::LocalBoxFuture;
@@ -127,7 +127,7 @@ impl<'a> Backup<'a> {
         let state = AgentState::load(&self.config.state_directory)?;
         if report.hash_equal == Some(false)
             || newest.contested
-            || state.alarms.iter().any(|alarm| alarm.id == AlarmId::DamagedMember)
+            || state.problems.has(Kind::DamagedMember)
         {
             return Err("the backup has found a damaged member; see `holdfast status`".into());
         }

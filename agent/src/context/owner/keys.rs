@@ -5,10 +5,11 @@
 //! its memory.
 
 use super::VaultOwner;
-use crate::report::hooks;
+use crate::report::hooks::{self, Event};
 use crate::vaults::{self, KeyFileDigest, OpenError};
 use holdfast_policies::health::{Check, Observation, Stamp, Subject};
 use holdfast_vault::Vault;
+use holdfast_vault::access::AccessError;
 use holdfast_vault::format::SeedId;
 use holdfast_vault::keys::{KeyName, ProviderKind};
 use holdfast_vault::readable::KeyRepair;
@@ -27,17 +28,16 @@ impl VaultOwner {
     pub(crate) async fn prepare_for_kms_outages(&self) {
         let mut commits = self.commits();
         loop {
-            let Some(vault) = self.last_read() else {
-                let _ = commits.changed().await;
-                continue;
-            };
-            if let Err(error) = vault.prepare_for_kms_outage().await {
-                tracing::debug!(%error, "Cannot open and wrap data keys in advance.");
-                tokio::time::sleep(self.config.timings.findings_poll).await;
-            } else {
-                drop(vault);
-                let _ = commits.changed().await;
+            if let Some(vault) = self.last_read() {
+                let prepared = vault.prepare_for_kms_outage().await;
+                self.shared.note_kms(prepared.as_ref().is_err_and(AccessError::is_key_service));
+                match prepared {
+                    Ok(()) => tracing::debug!("Opened and wrapped data keys in advance."),
+                    Err(error) => tracing::debug!(%error, "Cannot prepare for a KMS outage."),
+                }
             }
+            let _ =
+                tokio::time::timeout(self.config.timings.findings_poll, commits.changed()).await;
         }
     }
 
@@ -47,6 +47,7 @@ impl VaultOwner {
         self.adopt(vault);
         let held = self.held().data_keys.clone();
         let repair = vault.ensure_readable(&held).await?;
+        self.shared.note_kms(repair.kms_failure.is_some());
         let in_use = vault.head().seeds.iter().filter(|seed| !seed.wraps.is_empty());
         let in_use = Vec::from_iter(in_use.flat_map(|seed| SeedId::from_bytes(&seed.seed_id)));
         // A seed that another thread has added meanwhile may be newer than this head.
@@ -58,7 +59,7 @@ impl VaultOwner {
                  planned a key rotation, check who has changed the key file or the KMS"
             );
             tracing::warn!(data_keys = repair.wrapped, "New key: {text}.");
-            hooks::report_new_key(&self.config, &self.shared, &text);
+            hooks::report_event(&self.config, &self.shared, Event::Key, &text);
         } else if repair.wrapped > 0 {
             tracing::info!(data_keys = repair.wrapped, "Added missing wrapped keys.");
         }

@@ -16,8 +16,8 @@ use super::round::run_or_store_waiting;
 use super::{JobResult, Worker};
 use crate::context::Context;
 use crate::daemon::cycle::{Ending, Job};
-use crate::report::alarm::{Alarm, AlarmId};
 use crate::report::metrics::seconds;
+use crate::report::problems::{Alarm, Kind};
 use crate::report::state::AgentState;
 use crate::snapshot::{MemberSnapshot, Round, RoundError, RoundReport};
 use crate::vaults::{self, OpenError};
@@ -55,7 +55,7 @@ impl Worker {
             let locked = self.keyless.earlier.alarm();
             let error = missing.first().map(|alarm| alarm.text.clone());
             let is_about_wraps =
-                |id| matches!(id, AlarmId::RecoveryKeyOnly | AlarmId::LockedReliefChains);
+                |kind| matches!(kind, Kind::RecoveryKeyOnly | Kind::LockedFallbackChains);
             self.context.set_alarms(is_about_wraps, missing.into_iter().chain(locked));
             Ok::<_, OpenError>(error)
         };
@@ -128,14 +128,16 @@ impl Worker {
                     "{left} data keys of cluster {cluster} are wrapped for the recovery key alone, so \
                      only that key opens some snapshots. {action}"
                 );
-                alarms.push(Alarm::new(AlarmId::RecoveryKeyOnly, text));
+                alarms.push(Alarm::new(Kind::RecoveryKeyOnly, text));
             }
         }
         if missing == 0 && self.keyless.relief.take().is_some() {
             tracing::info!("The configured keys now open the fallback chain.");
         }
         let metrics = &self.context.metrics;
-        metrics.key_service.set(i64::from(!away));
+        if away {
+            self.context.shared.note_kms(true);
+        }
         metrics.recovery_only.set(i64::try_from(missing).unwrap_or(i64::MAX));
         alarms
     }
@@ -147,7 +149,7 @@ impl Worker {
         away: &str,
         now_ms: i64,
     ) -> Result<RoundReport, RoundError> {
-        self.context.metrics.key_service.set(0);
+        self.context.shared.note_kms(true);
         if self.context.config.vault.recovery_recipient.is_some() {
             return self.round_into_relief_chain(away, now_ms).await;
         }
@@ -187,7 +189,7 @@ impl Worker {
                 "the KMS is unreachable ({away}): snapshot {number} lies in the fallback chain \
                  {cluster}, which only the recovery key opens until the KMS is back"
             );
-            report.alarms.push(Alarm::new(AlarmId::RecoveryKeyOnly, text));
+            report.alarms.push(Alarm::new(Kind::RecoveryKeyOnly, text));
         }
         report.alarms.extend(earlier.alarms());
         Ok(report)

@@ -3,6 +3,7 @@
 use super::{JobResult, Worker};
 use crate::daemon::cycle::{Ending, Job};
 use crate::log::Role;
+use crate::report::problems::Kind;
 use crate::snapshot::{RoundError, chain_kind};
 use crate::vaults::packing;
 use holdfast_policies::duration::millis;
@@ -14,7 +15,7 @@ impl Worker {
     pub(crate) fn packs_after(&self, stored: bool) -> bool {
         let has_log =
             |head: &holdfast_vault::proto::Commit| head.packs_log && head.revision_log.is_some();
-        let has_failed = !self.context.shared.lock().state.pack_failure.is_empty();
+        let has_failed = self.context.has_problem(Kind::Pack);
         self.context.vault.last_read().is_some_and(|vault| has_log(vault.head()))
             && (stored || has_failed || self.link.role() != Role::Standby)
     }
@@ -46,7 +47,7 @@ impl Worker {
                 tracing::error!(kind, %error, "Cannot pack the revision log.");
             }
         }
-        context.shared.lock().state.pack_failure = error.clone().unwrap_or_default();
+        context.shared.set_problem(Kind::Pack, "", error.clone());
         let ending = if error.is_some() { Ending::Failed } else { Ending::Done };
         JobResult { job: Job::Pack, ending, report: None, error }
     }

@@ -11,8 +11,8 @@
 
 use super::relief_descent::Comparisons;
 use crate::context::Context;
-use crate::report::alarm::{Alarm, AlarmId};
 use crate::report::metrics::gauge;
+use crate::report::problems::{Alarm, Kind};
 use crate::snapshot::RoundReport;
 use crate::vaults::candidates::fallback::ChainContent;
 use crate::vaults::{self, OpenError};
@@ -175,7 +175,7 @@ impl ReliefChains {
             let text = format!(
                 "fallback chain {cluster} cannot be compared with the cluster until the KMS is back"
             );
-            self.doubts.push(Alarm::new(AlarmId::NewLineage, text));
+            self.doubts.push(Alarm::new(Kind::NewTimeline, text));
             return false;
         }
         let doubt = self.doubt(vault, chain, opened).await;
@@ -198,7 +198,7 @@ impl ReliefChains {
                      it with `holdfast ls --cluster {cluster}`. If nothing is missing, run \
                      `holdfast backup --take-over`; otherwise restore from that chain"
                 );
-                self.doubts.push(Alarm::new(AlarmId::NewLineage, text));
+                self.doubts.push(Alarm::new(Kind::NewTimeline, text));
             }
             None => {}
         }
@@ -253,7 +253,7 @@ impl ReliefChains {
              --cluster {first} --recovery-key-file FILE --config FILE`{each}",
             named.join(", ")
         );
-        Some(Alarm::new(AlarmId::LockedReliefChains, text))
+        Some(Alarm::new(Kind::LockedFallbackChains, text))
     }
 }
 

@@ -8,9 +8,9 @@ use crate::daemon::cycle::{Ending, Job};
 use crate::etcd::contested::Side;
 use crate::failure;
 use crate::log::Role;
-use crate::report::alarm::{Alarm, AlarmId};
 use crate::report::health::keeps_schedule;
 use crate::report::metrics::{gauge, seconds};
+use crate::report::problems::{Alarm, Kind};
 use crate::report::state::{RecordVerdict, SnapshotMark};
 use crate::snapshot::{Cause, MemberSnapshot, Round, RoundError, RoundReport};
 use crate::stores::findings;
@@ -80,6 +80,7 @@ impl Worker {
     ) -> Result<RoundReport, RoundError> {
         let context = self.context.clone();
         vault.refresh().await?;
+        context.shared.note_store("reading", false);
         let newest = vault.chain().catalogue().latest().map_or(0, |newest| newest.number);
         if let Err(error) = findings::examine(&context, vault, newest).await {
             // A snapshot is worth more. The prune fails until they can be read.
@@ -129,7 +130,7 @@ impl Worker {
         let has_problems = {
             let current = self.context.shared.lock();
             !current.damaged.is_empty()
-                || !current.state.alarms.is_empty()
+                || current.state.problems.alarms().next().is_some()
                 || current.state.refused.is_some()
                 || current.state.unrelated.is_some()
                 || self.keyless.earlier.has_unmarked
@@ -147,14 +148,15 @@ impl Worker {
             .latest()
             .filter(|entry| keeps_schedule(entry.taken_ms, &rounds, now))
             .cloned();
-        self.context.metrics.store_reachable.set(1);
         entry.map(|entry| RoundReport { entry, ..RoundReport::default() })
     }
 
     fn round_done(&self, mut report: RoundReport, now_ms: i64) -> JobResult {
-        let loss = self.context.shared.lock().state.unreported_loss.clone();
-        let loss = loss.map(|text| Alarm::new(AlarmId::SnapshotFinding, text));
-        report.alarms.extend(loss.filter(|alarm| !report.alarms.contains(alarm)));
+        let shared = &self.context.shared;
+        let mut loss = shared.lock().state.problems.causes(Kind::SuspectedLoss, "").to_vec();
+        loss.retain(|text| report.alarms.iter().all(|alarm| alarm.text != *text));
+        report.alarms.extend(loss.into_iter().map(|text| Alarm::new(Kind::SnapshotFinding, text)));
+        shared.note_store("backup", false);
         let metrics = &self.context.metrics;
         let entry = &report.entry;
         metrics.last_success.set(seconds(now_ms));
@@ -199,17 +201,17 @@ impl Worker {
         current.state.last_error.clear();
 
         current.state.waiting_since_ms = 0;
-        current.state.round_warnings.clone_from(&report.warnings);
+        current.state.problems.set(Kind::BackupWarning, "", report.warnings.clone());
         drop(current);
-        let was_examined = |id| id != AlarmId::HashMismatch || report.hash_equal.is_some();
+        let was_examined = |kind| kind != Kind::HashMismatch || report.hash_equal.is_some();
         self.context.set_alarms(was_examined, report.alarms.iter().cloned());
-        self.context.shared.lock().state.unreported_loss = None;
+        shared.set_problem(Kind::SuspectedLoss, "", None);
         self.context.set_alarms(|_| false, self.link.incident().map(|open| open.alarm()));
         // Counted last, so that everything else is up to date for a reader that waits for the
         // count.
         metrics.done("round");
         let needs_recovery_key =
-            report.alarms.iter().any(|alarm| alarm.id == AlarmId::RecoveryKeyOnly);
+            report.alarms.iter().any(|alarm| alarm.kind == Kind::RecoveryKeyOnly);
         let ending = if needs_recovery_key { Ending::RecoveryKeyOnly } else { Ending::Done };
         JobResult { job: Job::Round, ending, report: Some(report), error: None }
     }
@@ -219,9 +221,7 @@ impl Worker {
         let metrics = &self.context.metrics;
         let text = sandbox::explain(error.to_string());
         metrics.failures_in_a_row.set(metrics.failures_in_a_row.get().saturating_add(1));
-        if error.is_store() {
-            metrics.store_reachable.set(0);
-        }
+        self.context.shared.note_store("backup", error.is_store());
         tracing::error!(kind = error.kind(), error = text, "Round failed.");
         let without_keys = matches!(
             error,
@@ -230,7 +230,7 @@ impl Worker {
                 | RoundError::ReliefWaits { .. }
         );
         if without_keys || error.key_service().is_some() {
-            metrics.key_service.set(0);
+            self.context.shared.note_kms(true);
         }
         let mut current = self.context.shared.lock();
         current.state.last_error.clone_from(&text);
@@ -243,8 +243,8 @@ impl Worker {
         }
         drop(current);
         if error.is_alarm() {
-            let alarm = Alarm::new(AlarmId::RoundFailed, text.clone());
-            self.context.set_alarms(|id| id == alarm.id, [alarm.clone()]);
+            let alarm = Alarm::new(Kind::BackupFailed, text.clone());
+            self.context.set_alarms(|kind| kind == alarm.kind, [alarm.clone()]);
         }
         // Counted last, so that everything else is up to date for a reader that waits for the
         // count.

@@ -6,6 +6,7 @@ use super::Worker;
 use crate::daemon::cycle::Ending;
 use crate::log::Role;
 use crate::report::health::keeps_schedule;
+use crate::report::problems::Kind;
 use crate::stores::findings;
 use holdfast_policies::duration::millis;
 use holdfast_policies::health::{Check, Outcome};
@@ -21,7 +22,7 @@ impl Worker {
         let has_doubt = {
             let state = &self.context.shared.lock().state;
             let mut warnings = state.learned.iter().filter(|found| found.check == Check::Upkeep);
-            !state.prune_failure.is_empty()
+            state.problems.has(Kind::Prune)
                 || warnings.any(|found| found.outcome == Outcome::Failed)
         };
         let is_standby = self.link.role() == Role::Standby;

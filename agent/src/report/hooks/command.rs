@@ -38,6 +38,12 @@ impl Drop for Group {
 }
 
 impl CommandHook {
+    /// A digest of the command line.
+    pub(super) fn id(&self) -> [u8; 32] {
+        let line = format!("{}\0{}", self.program.display(), self.arguments.join("\0"));
+        holdfast_vault::access::sha256(line.as_bytes())
+    }
+
     pub(super) fn of(config: &HooksConfig) -> Option<CommandHook> {
         let (program, arguments) = config.command.as_ref()?.parts();
         Some(CommandHook { program, arguments: arguments.to_vec(), timeout: config.timeout })

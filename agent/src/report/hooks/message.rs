@@ -1,5 +1,6 @@
 //! The message that hooks get, and the decision when to send one. No input or output happens here.
 
+use super::audience::Audience;
 use crate::config::Config;
 use crate::report::care::Kind;
 use crate::report::health::Problem;
@@ -7,7 +8,7 @@ use crate::report::state::AgentState;
 use holdfast_vault::care::{Finding, Severity};
 use jiff::Timestamp;
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The agent's status, as hooks report it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -26,6 +27,9 @@ pub struct HookStatus {
     commit: Option<Commit>,
     /// Set if the kinds are those of the class "etcd needs care": the texts of its findings.
     pub(super) care: Option<String>,
+    /// The agents that have found the problems of each kind.
+    pub(super) finders: BTreeMap<String, BTreeSet<u64>>,
+    pub(crate) audience: Audience,
 }
 
 /// Ends the kind of a second alert that an urgent finding raises.
@@ -107,12 +111,17 @@ impl HookStatus {
     pub fn of(state: &AgentState, problems: Vec<Problem>, config: &Config) -> HookStatus {
         let mut kinds: Vec<String> = Vec::new();
         let mut by_kind: BTreeMap<String, String> = BTreeMap::new();
+        let mut finders = BTreeMap::<String, BTreeSet<u64>>::new();
         for problem in &problems {
-            let texts = by_kind.entry(problem.kind.name().to_owned()).or_default();
+            finders
+                .entry(problem.kind.class().name().to_owned())
+                .or_default()
+                .insert(problem.agent);
+            let texts = by_kind.entry(problem.kind.class().name().to_owned()).or_default();
             texts.push_str(if texts.is_empty() { "" } else { "; " });
             texts.push_str(&problem.text);
-            if !kinds.iter().any(|kind| kind == problem.kind.name()) {
-                kinds.push(problem.kind.name().to_owned());
+            if !kinds.iter().any(|kind| kind == problem.kind.class().name()) {
+                kinds.push(problem.kind.class().name().to_owned());
             }
         }
         let cluster = state.witness.as_ref().map(|witness| witness.cluster.clone());
@@ -136,6 +145,8 @@ impl HookStatus {
             snapshot,
             commit,
             care: None,
+            finders,
+            audience: Audience::default(),
         }
     }
 
@@ -158,7 +169,23 @@ impl HookStatus {
             all.push(found.to_string());
         }
         let (kinds, care) = (by_kind.keys().cloned().collect(), Some(all.join(". Also: ")));
-        HookStatus { kinds, by_kind, care, has_completed_round: true, ..self.clone() }
+        let finders = by_kind.keys().map(|kind| (kind.clone(), BTreeSet::from([0]))).collect();
+        HookStatus { kinds, by_kind, care, finders, has_completed_round: true, ..self.clone() }
+    }
+
+    /// Without the kinds that other agents tell this receiver of. What this agent has `notified` it
+    /// of stays, so that it also tells the end.
+    pub(super) fn for_receiver(&self, receiver: &[u8], notified: &[String]) -> HookStatus {
+        let is_own = |kind: &String| {
+            let is_left = |finders| self.audience.is_left_to_others(receiver, finders);
+            notified.contains(kind) || !self.finders.get(kind).is_some_and(is_left)
+        };
+        let mut own = self.clone();
+        own.kinds.retain(is_own);
+        own.by_kind.retain(|kind, _| is_own(kind));
+        // A problem that is left to others is no recovery.
+        own.has_completed_round &= !own.kinds.is_empty() || self.kinds.is_empty();
+        own
     }
 
     /// The state as an event; `None`: it is not known yet whether the cluster is protected.

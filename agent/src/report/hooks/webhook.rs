@@ -7,6 +7,7 @@ use super::Message;
 use super::formats::Request;
 use crate::config::{Format, Receiver};
 use holdfast_policies::document::read_text;
+use holdfast_vault::access::sha256;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use reqwest::redirect::Policy;
 use reqwest::{Certificate, Client, Url};
@@ -37,6 +38,14 @@ impl Webhook {
             answer = Some(self.call(self.url(&message.host)?, request).await?);
         }
         Ok(answer)
+    }
+
+    /// A digest of where its messages go; `None`: a file cannot be read.
+    pub(super) fn id(&self) -> Option<[u8; 32]> {
+        let url = self.url(&crate::config::machine::host()).ok()?;
+        let key = self.receiver.routing_key_file.as_deref().map(read_line).transpose().ok()?;
+        let (format, key) = (self.receiver.format.name(), key.as_deref().map_or("", |key| key));
+        Some(sha256(Zeroizing::new(format!("{format}\n{url}\n{key}")).as_bytes()))
     }
 
     /// Prepares a request without sending it.

@@ -2,9 +2,9 @@
 
 use super::known::Count;
 use super::seconds;
-use super::shortfalls::Shortfalls;
-use super::table::{metrics, sample};
+use super::table::metrics;
 use prometheus::{GaugeVec, IntCounter};
+use std::collections::BTreeMap;
 
 metrics! {
     /// Only an agent with a revision log gives the log's gauges a value.
@@ -24,28 +24,14 @@ metrics! {
         recovery_points: GaugeVec = "store_recovery_point_timestamp_seconds" ["store"]
             "The time up to which this store has every acknowledged write";
     }
-    and {
-        pub(crate) shortfalls: Shortfalls;
-    }
 }
 
 impl LogMetrics {
-    /// Records that `store` has everything up to this time; 0: unknown.
-    pub fn stored(&self, store: &str, time_ms: i64) {
-        if time_ms > 0 {
-            self.recovery_points.with_label_values(&[store]).set(seconds(time_ms));
-        }
-    }
-
-    /// The time up to which `store` has everything, if that is known.
-    #[expect(clippy::cast_possible_truncation, reason = "times in milliseconds fit")]
-    pub(crate) fn recovery_point_ms(&self, store: &str) -> Option<i64> {
-        let seconds = sample(&self.recovery_points, store)?;
-        Some((seconds * 1000.0).round() as i64)
-    }
-
-    /// Removes the recovery points, because another agent knows them better.
-    pub(crate) fn stand_by(&self) {
+    /// Shows the time up to which each store has everything.
+    pub(super) fn show_recovery_points(&self, times_ms: &BTreeMap<String, i64>) {
         self.recovery_points.reset();
+        for (store, time_ms) in times_ms {
+            self.recovery_points.with_label_values(&[store]).set(seconds(*time_ms));
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Declares metrics once: their field, type, name, labels and help.
 
-use prometheus::core::{Atomic, Collector, GenericCounter, GenericCounterVec};
+use prometheus::core::{Atomic, GenericCounter, GenericCounterVec};
 use prometheus::core::{GenericGauge, GenericGaugeVec};
 use prometheus::{Opts, Result};
 
@@ -37,14 +37,6 @@ impl<P: Atomic> Metric for GenericGaugeVec<P> {
 pub(super) fn metric<M: Metric>(name: &str, labels: &[&str], help: &str) -> M {
     let options = Opts::new(name, format!("{help}.")).namespace("holdfast");
     M::new(options, labels).expect("the names are constant and valid")
-}
-
-/// The gauge of a family with one label. Unlike `with_label_values`, it adds no sample.
-pub(super) fn sample(family: &dyn Collector, label: &str) -> Option<f64> {
-    let families = family.collect();
-    let mut samples = families.iter().flat_map(|family| family.get_metric());
-    let found = samples.find(|sample| sample.get_label().iter().any(|of| of.value() == label));
-    found.map(|sample| sample.get_gauge().get_value())
 }
 
 /// A struct of metrics, from rows `field: Type = "name" ["label"] "help";`. The fields after `and`

@@ -17,6 +17,9 @@ use holdfast_vault::nodes::Policy;
 use holdfast_vault::restorable::Restorable;
 use std::time::Duration;
 
+/// The time in which an agent that has stopped starts again, or another one takes over.
+const HANDOVER_MS: i64 = 20_000;
+
 fn log_subject() -> Subject {
     Subject::Named("revision log".to_owned())
 }
@@ -36,8 +39,12 @@ impl Findings {
                 self.observations.push(Observation::unknown(Check::Stores, Subject::Cluster, text));
                 Some(now_ms)
             });
+            // A successor begins an epoch before it writes the status.
+            let logged = self.status.as_ref().and_then(|status| status.log_end.as_ref());
+            let has_successor = logged.is_some_and(|end| end.epoch < chain.head().epoch);
+            let due_ms = self.handover_due_ms().filter(|_| !has_successor).unwrap_or(i64::MAX);
             self.observations.extend(end_ms.map(|end_ms| Observation {
-                until_ms: Some(end_ms.saturating_add(limit_ms)),
+                until_ms: Some(end_ms.saturating_add(limit_ms).min(due_ms.max(end_ms))),
                 ..Observation::passed(Check::Service, log_subject(), Stamp::time(end_ms))
             }));
         }
@@ -119,6 +126,12 @@ impl Findings {
                 .extend(time_ms(replica).map(|time_ms| (replica.address.clone(), time_ms)));
         }
         describe(&own.address, &shortfalls(&promise, &found, now_ms))
+    }
+
+    /// If the log's writer has stopped: the time by which another one must have taken over.
+    pub fn handover_due_ms(&self) -> Option<i64> {
+        let stopped = self.status.as_ref().filter(|status| status.has_stopped)?;
+        Some(stopped.written_ms.saturating_add(HANDOVER_MS))
     }
 
     /// How old the end of the log may be by its writer's status.
