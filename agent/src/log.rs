@@ -15,6 +15,7 @@ mod link;
 mod no_space;
 mod pacing;
 mod recorder;
+mod resume;
 pub mod rival;
 mod rollback;
 mod signs;
@@ -109,14 +110,13 @@ pub(crate) async fn run(
     (shutdown, shared): (&Shutdown, Handle),
 ) {
     context.metrics.log.active.set(0);
-    let Some((access, spool)) = shutdown.unless(open(context, config)).await else { return };
-    let log = Log {
+    let log_with = |access: &Arc<Access>, spool: LogSpool| Log {
         context,
         link,
         config,
         shutdown,
-        shared,
-        access,
+        shared: shared.clone(),
+        access: access.clone(),
         renewals: RefCell::default(),
         pace: RefCell::new(pacing::Pace::new(std::time::Instant::now())),
         silent_epoch: Cell::default(),
@@ -124,6 +124,29 @@ pub(crate) async fn run(
         bundled_epoch: RefCell::default(),
         spool: Arc::new(spool),
     };
+    let mut attempts = context.attempts(Kind::LogStart, "");
+    let log = loop {
+        let error = match shutdown.unless(open(context, config)).await {
+            None => return,
+            Some(Ok((access, spool))) => break log_with(&access, spool),
+            Some(Err(error)) => error,
+        };
+        let cluster = context.vault.witness().and_then(|known| known.cluster.parse().ok());
+        if let Some(cluster) = cluster.filter(|_| !link.is_outsider())
+            && let Ok(spool) = open_spool(context, config, cluster)
+            && let Some(replicas) =
+                shutdown.unless(resume::replicas(context, cluster, &spool)).await
+            && let Some(first) = replicas.first()
+        {
+            match log_with(first.vault.access(), spool).resume(&replicas).await {
+                Ok(()) if context.vault.last_read().is_some() => continue,
+                Ok(()) => {}
+                Err(error) => tracing::warn!(%error, "The log cannot go on in the replicas."),
+            }
+        }
+        shutdown.unless(attempts.failed(error)).await;
+    };
+    attempts.succeeded();
     tokio::select! {
         () = log.serve() => {}
         () = log.upload() => {}
@@ -177,27 +200,25 @@ fn spool_folder(state_directory: &Path, cluster: ClusterId) -> PathBuf {
     state_directory.join("log").join(cluster.to_string())
 }
 
-async fn open(context: &Context, config: RevisionLogConfig) -> (Arc<Access>, LogSpool) {
-    let mut attempts = context.attempts(Kind::LogStart, "");
-    loop {
-        let opened =
-            context.vault.current().await.map_err(|error| error.to_string()).and_then(|vault| {
-                let folder =
-                    spool_folder(&context.config.state_directory, vault.access().cluster());
-                let spool = LogSpool::open(&folder, config.spool_limit.bytes());
-                let spool = spool.map_err(|error| format!("{}: {error}", folder.display()))?;
-                let spool = spool.beside(std::env::var_os(RUN_DATA_DIR).as_ref().map(Path::new));
-                spool.drop_foreign(vault.head().log_epochs(), &machine::host());
-                Ok((vault.access().clone(), spool))
-            });
-        match opened {
-            Ok(opened) => {
-                attempts.succeeded();
-                return opened;
-            }
-            Err(error) => attempts.failed(error).await,
-        }
-    }
+async fn open(
+    context: &Context,
+    config: RevisionLogConfig,
+) -> Result<(Arc<Access>, LogSpool), String> {
+    let vault = context.vault.current().await.map_err(|error| error.to_string())?;
+    let spool = open_spool(context, config, vault.access().cluster())?;
+    spool.drop_foreign(vault.head().log_epochs(), &machine::host());
+    Ok((vault.access().clone(), spool))
+}
+
+fn open_spool(
+    context: &Context,
+    config: RevisionLogConfig,
+    cluster: ClusterId,
+) -> Result<LogSpool, String> {
+    let folder = spool_folder(&context.config.state_directory, cluster);
+    let spool = LogSpool::open(&folder, config.spool_limit.bytes());
+    let spool = spool.map_err(|error| format!("{}: {error}", folder.display()))?;
+    Ok(spool.beside(std::env::var_os(RUN_DATA_DIR).as_ref().map(Path::new)))
 }
 
 impl Log<'_> {

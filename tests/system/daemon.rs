@@ -38,6 +38,7 @@ pub(crate) mod recorded;
 mod reload;
 mod replicas;
 mod restorable;
+mod resumed_log;
 mod rotation;
 pub(crate) mod running;
 mod secured;

@@ -496,3 +496,19 @@ async fn the_log_before_a_suspected_loss_is_kept_with_its_snapshot_and_later_epo
         assert_eq!(vault.head().log_epochs().len(), epochs);
     }
 }
+
+#[tokio::test]
+async fn a_resumed_epoch_continues_and_has_no_key_index_for_the_block_that_it_has_not_seen() {
+    let (mut vault, etcd) = started(&memory(), 5).await;
+    let mut writer = begin(&mut vault, 5).await.unwrap();
+    append(&vault, &mut writer, &etcd, 6).await.unwrap();
+    let mut writer = vault.resume_epoch(writer.last().clone()).await.unwrap();
+    for _ in 2..=128 {
+        append(&vault, &mut writer, &etcd, 7).await.unwrap();
+    }
+    assert_eq!(follow(&vault, Until::End).await.0.through, 7);
+    for (number, has_index) in [(64, false), (128, true)] {
+        let object = vault.access().read_log(writer.last().epoch, number).await.unwrap();
+        assert_eq!(!object.message.key_index.is_empty(), has_index, "{number}");
+    }
+}

@@ -160,6 +160,17 @@ impl Lease {
         }
     }
 
+    /// Ends when another agent has held it for long enough to have taken over.
+    pub(super) async fn until_taken_over(&self) {
+        let mut free_at = Instant::now();
+        while free_at.elapsed() < TAKEOVER {
+            tokio::time::sleep(ASK_EVERY).await;
+            if !self.is_taken().await.unwrap_or(false) {
+                free_at = Instant::now();
+            }
+        }
+    }
+
     /// Lets another agent take over at once. If this fails, the lease expires.
     pub(super) async fn resign(&mut self) {
         if let Some(renewing) = self.renewing.take() {

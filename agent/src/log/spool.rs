@@ -4,6 +4,9 @@
 //! spool counts as full, so a full disk does not stop the log while the store works. The same holds
 //! if it would take the room that the member of `holdfast run` needs.
 //!
+//! The newest object stays as `<epoch>-<number>.stored` after its upload. So the folder always has
+//! the last object that this agent has sealed, or else none of that kind.
+//!
 //! The newest stored objects can stay in memory. A replica that is behind them when the store goes
 //! away could get them nowhere else, and the log after a hole is of no use to it.
 
@@ -25,6 +28,9 @@ use tokio::sync::watch;
 /// A file takes at least a block of the disk.
 const BLOCK_BYTES: u64 = 4096;
 
+/// Ends the name of the newest object's file once that is stored.
+const STORED: &str = "stored";
+
 /// How much of the stored log stays in memory.
 const KEPT_BYTES: u64 = 8 << 20;
 
@@ -43,6 +49,8 @@ struct Queue {
     bytes: u64,
     kept: BTreeMap<Place, Bytes>,
     kept_bytes: u64,
+    /// The object whose file has the ending [`STORED`].
+    stored: Option<Place>,
 }
 
 /// The spool of one cluster.
@@ -55,13 +63,17 @@ pub(crate) struct LogSpool {
     queue: watch::Sender<Queue>,
 }
 
-/// The objects in a spool's folder, with their lengths.
+/// The waiting objects in a spool's folder, with their lengths.
 pub(super) fn list(folder: &Path) -> io::Result<Vec<(Place, u64)>> {
+    list_ending(folder, "")
+}
+
+fn list_ending(folder: &Path, ending: &str) -> io::Result<Vec<(Place, u64)>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         let name = entry.file_name();
-        let parts = name.to_str().and_then(|name| name.split_once('-'));
+        let parts = name.to_str().and_then(|name| name.strip_suffix(ending)?.split_once('-'));
         if let Some(place) =
             parts.and_then(|(epoch, number)| epoch.parse().ok().zip(number.parse().ok()))
         {
@@ -73,8 +85,12 @@ pub(super) fn list(folder: &Path) -> io::Result<Vec<(Place, u64)>> {
 
 /// The bytes of an object in a spool's folder; `None`: it is not there, or is damaged.
 pub(super) fn read_file(folder: &Path, place: Place) -> Option<Bytes> {
+    read_sound(&path(folder, place))
+}
+
+fn read_sound(file: &Path) -> Option<Bytes> {
     let mut bytes = Vec::new();
-    File::open(path(folder, place)).ok()?.take(MAX_LOG_BYTES).read_to_end(&mut bytes).ok()?;
+    File::open(file).ok()?.take(MAX_LOG_BYTES).read_to_end(&mut bytes).ok()?;
     has_sound_trailer(&bytes).then(|| bytes.into())
 }
 
@@ -91,7 +107,30 @@ impl LogSpool {
         for (place, size) in list(folder)? {
             spool.insert(place, Waiting { size, ..Waiting::default() });
         }
+        let mut stored = list_ending(folder, &format!(".{STORED}"))?;
+        stored.sort_unstable();
+        stored.into_iter().for_each(|(place, _)| spool.replace_stored(Some(place)));
         Ok(spool)
+    }
+
+    /// The last object that this agent has sealed, unless that was never on its disk.
+    pub(super) fn newest(&self) -> Option<Place> {
+        let queue = self.queue.borrow();
+        queue.objects.keys().next_back().copied().max(queue.stored)
+    }
+
+    fn stored_path(&self, place: Place) -> PathBuf {
+        self.path(place).with_extension(STORED)
+    }
+
+    fn replace_stored(&self, mut place: Option<Place>) {
+        self.queue.send_if_modified(|queue| {
+            std::mem::swap(&mut queue.stored, &mut place);
+            place.take_if(|earlier| queue.stored == Some(*earlier));
+            false
+        });
+        // If the file stays, a replica has later objects than it, and so refutes it.
+        let _ = place.map(|earlier| fs::remove_file(self.stored_path(earlier)));
     }
 
     /// Leaves room for the member with this data directory, if they share a disk.
@@ -154,6 +193,9 @@ impl LogSpool {
                     |error| tracing::warn!(%error, "Cannot write to the revision log's spool."),
                 )
                 .is_ok();
+        if !is_written {
+            self.replace_stored(None);
+        }
         let in_memory = (!is_written).then_some(bytes);
         self.insert(
             place,
@@ -165,7 +207,9 @@ impl LogSpool {
     /// The bytes of an object; `None`: it has left the spool, or is damaged.
     pub(crate) fn read(&self, place: Place) -> Option<Bytes> {
         // In this order, since an object is kept before its file is removed.
-        self.read_waiting(place).or_else(|| self.queue.borrow().kept.get(&place).cloned())
+        self.read_waiting(place)
+            .or_else(|| self.queue.borrow().kept.get(&place).cloned())
+            .or_else(|| read_sound(&self.stored_path(place)))
     }
 
     fn read_waiting(&self, place: Place) -> Option<Bytes> {
@@ -187,7 +231,20 @@ impl LogSpool {
         });
     }
 
+    /// Takes an object out of the queue after its upload.
+    pub(super) fn mark_stored(&self, place: Place) {
+        let is_kept = self.newest() == Some(place)
+            && fs::rename(self.path(place), self.stored_path(place)).is_ok();
+        self.replace_stored(is_kept.then_some(place));
+        self.dequeue(place);
+    }
+
     pub(super) fn remove(&self, place: Place) {
+        self.replace_stored(None);
+        self.dequeue(place);
+    }
+
+    fn dequeue(&self, place: Place) {
         // A file that stays is uploaded again by the next process, which changes nothing.
         let _ = fs::remove_file(self.path(place));
         self.queue.send_modify(|queue| {
@@ -258,6 +315,25 @@ mod tests {
         assert_eq!((spool.read(first), spool.read(second)), (Some(OBJECT.into()), None));
         spool.remove(first);
         assert_eq!(spool.has_room().now_or_never(), Some(()));
+    }
+
+    #[test]
+    fn the_next_process_knows_the_last_sealed_object_or_none() {
+        let folder = tempfile::tempdir().unwrap();
+        let reopened = || LogSpool::open(folder.path(), u64::MAX).unwrap();
+        let spool = reopened();
+        for place in [push(&spool, 9), push(&spool, 10)] {
+            spool.mark_stored(place);
+            assert_eq!(reopened().newest(), Some((2, 10)));
+        }
+        spool.mark_stored(push(&spool, 11));
+        assert_eq!((reopened().read((2, 11)), reopened().bytes()), (Some(OBJECT.into()), 0));
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+        // The disk does not take the next one.
+        fs::create_dir_all(spool.path((2, 12)).join("in the way")).unwrap();
+        push(&spool, 12);
+        fs::remove_dir_all(spool.path((2, 12))).unwrap();
+        assert_eq!(reopened().newest(), None);
     }
 
     #[test]

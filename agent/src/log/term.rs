@@ -78,7 +78,7 @@ impl Log<'_> {
     }
 
     /// Ends when the watch has had its time to catch up at a stop.
-    async fn drain_timeout(&self) {
+    pub(super) async fn drain_timeout(&self) {
         self.shutdown.wait().await;
         tokio::time::sleep(DRAIN_TIMEOUT).await;
     }

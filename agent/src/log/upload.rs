@@ -61,7 +61,7 @@ impl Log<'_> {
                     if !self.context.config.vault.replicas.is_empty() {
                         self.spool.keep(place, &bytes);
                     }
-                    self.spool.remove(place);
+                    self.spool.mark_stored(place);
                     without_pauses(self.bundle(&mut bundler, place, &bytes)).await;
                 }
                 Ok(Err(StoreError::AlreadyExists { .. })) => {

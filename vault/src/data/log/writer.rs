@@ -8,6 +8,8 @@ use crate::chain::access::{Access, AccessError, sha256};
 use crate::chain::writer::WriterKeys;
 use crate::chain::{Chain, ChainError, Draft};
 use crate::data::vault::Vault;
+use crate::format::SeedId;
+use crate::format::keys::DataSeed;
 use crate::format::remarks::with_skew;
 use crate::format::{BLOCK_OBJECTS, ChangedKeys, LogRecords, NewObject, ObjectContext, seal_log};
 use crate::proto::action::Kind;
@@ -39,10 +41,10 @@ pub struct NewEpoch {
 #[derive(Debug)]
 pub struct LogWriter {
     access: Arc<Access>,
-    keys: WriterKeys,
+    data: DataSeed,
     last: LogPosition,
-    /// The keys of the block so far.
-    block: ChangedKeys,
+    /// The keys of the block so far; `None`: another process has begun the block.
+    block: Option<ChangedKeys>,
     clock: WriterClock,
 }
 
@@ -120,11 +122,24 @@ impl Vault {
         };
         Ok(LogWriter {
             access,
-            keys,
+            data: keys.data().clone(),
             last,
-            block: ChangedKeys::default(),
+            block: Some(ChangedKeys::default()),
             clock: WriterClock::default(),
         })
+    }
+
+    /// Goes on with an epoch after its object `last`, without a commit. Only the agent that has
+    /// sealed that object may do so, and only if it has sealed no later one.
+    pub async fn resume_epoch(&self, last: LogPosition) -> Result<LogWriter, ChainError> {
+        let (access, epochs) = (self.access().clone(), self.head().log_epochs());
+        let epoch = epochs.iter().find(|epoch| epoch.epoch == last.epoch);
+        let id = epoch.and_then(|epoch| SeedId::from_bytes(&epoch.data_seed_id).ok());
+        let id = id.ok_or(ChainError::ReadOnly)?;
+        access.ensure_seed(id).await?;
+        let data = access.keyring().data(&id).cloned().ok_or(ChainError::ReadOnly)?;
+        let block = last.number.is_multiple_of(BLOCK_OBJECTS).then(ChangedKeys::default);
+        Ok(LogWriter { access, data, last, block, clock: WriterClock::default() })
     }
 
     /// Records that `base` and the log up to `through_revision` do not give the source's HashKV.
@@ -178,7 +193,7 @@ impl LogWriter {
         zstd_level: i32,
     ) -> Result<SealedLog, ChainError> {
         let index = self.access.sealing_seed().ok_or(ChainError::ReadOnly)?;
-        let context = ObjectContext { data: Some(self.keys.data()), ..self.access.context(&index) };
+        let context = ObjectContext { data: Some(&self.data), ..self.access.context(&index) };
         let new = NewObject::random(&mut **self.access.entropy());
         let through_revision = message.through_revision();
         let position = LogPosition {
@@ -187,14 +202,12 @@ impl LogWriter {
             through_revision,
             ..self.last.clone()
         };
-        self.block.add_object(position.number, records.keys());
-        if position.number.is_multiple_of(BLOCK_OBJECTS) {
+        self.block.iter_mut().for_each(|block| block.add_object(position.number, records.keys()));
+        if position.number.is_multiple_of(BLOCK_OBJECTS)
+            && let Some(block) = self.block.replace(ChangedKeys::default())
+        {
             let new = NewObject::random(&mut **self.access.entropy());
-            let index = std::mem::take(&mut self.block).seal(
-                &context,
-                new,
-                (position.epoch, position.number),
-            );
+            let index = block.seal(&context, new, (position.epoch, position.number));
             message.key_index = index.map_err(AccessError::from)?.into();
         }
         message.clock_step = self.clock.follow(&message);
