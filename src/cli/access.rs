@@ -39,7 +39,8 @@ pub(crate) const DEFAULT_CONFIG: &str = holdfast_restore::recover::installation:
 const OUTDATED_AFTER_MS: i64 = 24 * 3_600_000;
 
 const READS_WHAT_IS_LEFT: &str = "the vault's chain of commits has a gap. Holdfast reads what is \
-    left and does not write to this vault. `holdfast vault check` lists the snapshots that are sound";
+    left. The next backup tries to bridge the gap, and `holdfast vault check` lists the snapshots \
+    that are sound";
 
 /// Heading of these options in the help.
 pub(super) const VAULT: &str = "Vault and keys";

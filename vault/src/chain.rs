@@ -25,6 +25,7 @@ pub(crate) mod writer;
 pub use catalogue::{Catalogue, CatalogueEdit};
 pub use commit::CommitOutcome;
 pub use draft::Draft;
+pub(crate) use gap::Bridge;
 pub use gap::Gap;
 pub use load::newest_listed;
 pub use names::Names;
@@ -146,10 +147,11 @@ pub enum ChainError {
     },
     /// An older object of the chain is lost or damaged.
     #[error(
-        "{name}: {detail}; the chain has a gap there, so nothing can be written to it any more. \
-         Existing snapshots can still be listed, checked, restored and exported. Bring the object \
-         back from another copy or an older version of the store, or begin a new chain beside it \
-         with `holdfast vault init --add-cluster --name NAME`, and name that one in the agent's \
+        "{name}: {detail}; the chain has a gap there, so nothing is written to it. Existing \
+         snapshots can still be listed, checked, restored and exported. The agent or `holdfast \
+         backup` bridges the gap, or logs why it cannot. In that case bring the object back from \
+         another copy or an older version of the store, or begin a new chain beside it with \
+         `holdfast vault init --add-cluster --name NAME`, and name that one in the agent's \
          configuration"
     )]
     Incomplete {
@@ -304,12 +306,7 @@ impl Chain {
         if let witness::WitnessResult::CheckCommit(number) = result {
             result = match self.recent.get(&number) {
                 Some(digest) => witness.compare_commit(digest),
-                None => {
-                    let name = self.access.names().commit(head.era, number);
-                    let bytes =
-                        self.access.store().get(&name, crate::format::MAX_COMMIT_BYTES).await?;
-                    witness.compare_commit(&crate::chain::access::sha256(&bytes))
-                }
+                None => witness.compare_commit(&self.digest_of(number).await?),
             };
         }
         match result {
@@ -321,6 +318,27 @@ impl Chain {
                 Err(ChainError::Replaced { number: witness.number })
             }
             _ => Ok(()),
+        }
+    }
+
+    /// The digest of a commit below the head. In a chain with a gap, the commit itself may be lost.
+    async fn digest_of(&self, number: u64) -> Result<Digest, ChainError> {
+        if !self.gaps.is_empty()
+            && let Some(digest) = self.recorded_digest(number).await?
+        {
+            return Ok(digest);
+        }
+        let name = self.access.names().commit(self.head().era, number);
+        let bytes = self.access.store().get(&name, crate::format::MAX_COMMIT_BYTES).await?;
+        Ok(crate::chain::access::sha256(&bytes))
+    }
+
+    /// The digest of a commit as its successor has recorded it; `None`: that cannot be read.
+    pub(crate) async fn recorded_digest(&self, number: u64) -> Result<Option<Digest>, ChainError> {
+        match read_commit(&self.access, self.head().era, number + 1).await {
+            Ok(next) => Ok(next.previous_sha256[..].try_into().ok()),
+            Err(error) if error.is_lost_or_unavailable() => Ok(None),
+            Err(error) => Err(error),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Keeps a vault sound: prunes, copies, checks, new wraps and object locks.
 
+mod bridge;
 pub mod check;
 pub mod copy;
 pub mod hidden;

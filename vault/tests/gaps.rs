@@ -1,6 +1,6 @@
 //! An object of the chain itself is lost or damaged: a commit, the ledger, or a page of the
-//! catalogue. Existing snapshots can still be restored and checked, but nothing is written or
-//! deleted.
+//! catalogue. Existing snapshots can still be restored and checked, but without a bridge
+//! nothing is written or deleted.
 
 use crate::support::{
     Etcd, Inner, check_all, delete, get, memory, names, options, over, put, read_inline, small,

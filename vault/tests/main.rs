@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that fails panics")]
 
+mod bridges;
 mod buckets;
 mod chain;
 mod clusters;

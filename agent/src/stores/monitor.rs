@@ -2,7 +2,8 @@
 //! restore. What keeps its newest state from being restored is an alarm.
 //!
 //! A check that follows a sound one reads only what is new. Once a day the chain is read anew.
-//! What the vault itself has lost is brought back from a replica, if one has it.
+//! What the vault itself has lost is brought back from a replica, if one has it. Otherwise a
+//! gap in its chain is bridged.
 
 use super::promise::{Window, known_damage};
 use super::{is_daily_check_due, repair};
@@ -28,7 +29,7 @@ use tokio::time::Instant;
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
 
 const GAP_ADVICE: &str =
-    "put it back, for example from a replica with `holdfast vault copy --heal`";
+    "the agent's log says why it cannot bridge the gap; put the object back from a copy";
 
 /// What a check has found.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -182,7 +183,7 @@ impl<'a> Monitor<'a> {
             if problem.is_some() {
                 self.window.doubt();
             }
-            if self.repair(&vault, &found).await {
+            if self.repair(&vault, &found).await || self.bridge(&vault).await {
                 self.log = None;
                 return Ok(Verdict::Unknown);
             }
@@ -232,6 +233,12 @@ impl<'a> Monitor<'a> {
         self.has_just_repaired = !self.has_just_repaired
             && repair::from_replicas(self.context, vault, &found.log).await.objects > 0;
         self.has_just_repaired
+    }
+
+    /// Whether the vault's gap has ended. A writer that opens the vault bridges it.
+    async fn bridge(&self, vault: &Vault) -> bool {
+        let has_gap = |vault: &Vault| !vault.chain().gaps().is_empty();
+        has_gap(vault) && self.context.vault.open_cold().await.is_ok_and(|opened| !has_gap(&opened))
     }
 
     /// The next round then stores the content of the newest snapshot's lost objects again.

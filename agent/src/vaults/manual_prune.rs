@@ -157,7 +157,6 @@ impl Choice {
             forgotten: history.forgotten,
             spared_below: self.all.spared_below,
             keeps_commits: !stronger.texts().is_empty(),
-            doubts_floor: true,
         };
         let grace = stronger.grace.map_or(self.all.grace, |longer| longer.max(self.all.grace));
         let options = PruneOptions {

@@ -1,4 +1,5 @@
-//! Writes what keeps a vault from opening: its wrapped keys from a replica, and its root.
+//! Writes what keeps a vault from opening or from taking backups: its wrapped keys and commits from
+//! a replica, its root, and a bridge over a gap that no replica fills.
 
 use super::{ConnectKms, OpenError, VaultPlace, open, with_witness};
 use crate::config::Config;
@@ -12,7 +13,8 @@ use std::time::Duration;
 /// A replica that is away must not hold up the alarm.
 pub(crate) const REPLICA_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Opens the vault for a writer. If a loss prevents that, repairs it first.
+/// Opens the vault for a writer. If a loss prevents that, repairs it first. A vault whose gap
+/// cannot be bridged is opened all the same, and refuses every write.
 ///
 /// # Errors
 /// See [`OpenError`].
@@ -22,14 +24,32 @@ pub async fn open_or_repair(
     connect: &ConnectKms,
     witness: Option<&Witness>,
 ) -> Result<Vault, OpenError> {
-    let error = match open(config, connect, witness).await {
-        Err(OpenError::Vault(error)) if error.may_be_loss() => error,
-        opened => return opened,
+    let mut opened = open(config, connect, witness).await;
+    let is_root_lost = match &opened {
+        Err(OpenError::Vault(error)) if error.may_be_loss() => error.is_root_lost(),
+        Ok(vault) if !vault.chain().gaps().is_empty() => false,
+        _ => return opened,
     };
-    match repair(config, connect, witness, &error).await? {
-        true => open(config, connect, witness).await,
-        false => Err(error.into()),
+    if repair(config, connect, witness, is_root_lost).await? {
+        opened = open(config, connect, witness).await;
     }
+    let mut vault = opened?;
+    if let Err(error) = bridge_gap(config, &mut vault).await {
+        tracing::warn!(%error, "Cannot bridge the gap in the vault's chain.");
+    }
+    Ok(vault)
+}
+
+/// Leaves a replica alone unless a configuration names it as the vault, because a commit of its own
+/// would end its updates.
+async fn bridge_gap(config: &Config, vault: &mut Vault) -> Result<(), VaultError> {
+    let marker = vault.access().names().replica();
+    if !vault.chain().gaps().is_empty()
+        && (config.has_file() || !vault.store().exists(&marker).await?)
+    {
+        vault.bridge_gap().await?;
+    }
+    Ok(())
 }
 
 /// `true`: the vault may open now.
@@ -37,7 +57,7 @@ async fn repair(
     config: &Config,
     connect: &ConnectKms,
     witness: Option<&Witness>,
-    error: &VaultError,
+    is_root_lost: bool,
 ) -> Result<bool, OpenError> {
     let place = VaultPlace::configured(&config.vault, connect)?;
     let store = place.store(false)?;
@@ -66,7 +86,7 @@ async fn repair(
         }
         is_changed = true;
     }
-    if error.is_root_lost() {
+    if is_root_lost {
         match Vault::rebuild_root(store, options()?).await {
             Ok(_) => tracing::warn!("The vault's root object was lost or damaged; wrote it again."),
             Err(VaultError::RootIntact { .. }) => {}
@@ -74,7 +94,7 @@ async fn repair(
         }
     }
     // Another thread may have written the root.
-    Ok(error.is_root_lost() || is_changed)
+    Ok(is_root_lost || is_changed)
 }
 
 /// Copies what the vault's own chain needs, and wraps its seeds anew if the replica is too old to

@@ -320,7 +320,7 @@ async fn the_bundled_server_proves_nothing_about_another_one() {
 }
 
 #[tokio::test]
-async fn a_gap_in_the_chain_shows_before_a_restart_fails_on_it() {
+async fn a_gap_in_the_chain_is_an_alarm_until_the_agent_can_bridge_it() {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk().with_short_timings());
     write(&etcd.client(), [put("/registry/namespaces/default", NAMESPACE, 0)]).await;
     switch_log_on(&site, &etcd);
@@ -337,16 +337,22 @@ async fn a_gap_in_the_chain_shows_before_a_restart_fails_on_it() {
     let mut added = files(&site.path("vault"), "/commit/").into_keys();
     let commit = added.find(|file| !commits.contains_key(file)).unwrap();
     back_up().await;
-    let damaged = Damage::Flipped.to(&commit);
+    // The lost commit may have named this report, so no bridge may leave it out.
+    let reports = commit.ancestors().nth(3).unwrap().join("report");
+    let unreadable = reports.join("1".repeat(32));
+    std::fs::create_dir_all(reports).unwrap();
+    std::fs::write(&unreadable, "damaged").unwrap();
+    std::mem::forget(Damage::Flipped.to(&commit));
     let page = site.path("page.html");
     on_vault(&site, &format!("drill --report {}", page.display())).await;
     assert!(std::fs::read_to_string(page).unwrap().contains("verdict bad"));
     back_up().await;
     agent.says(503, "has lost a part of its chain").await;
     assert_agrees_with_status(&site).await;
-    drop(damaged);
-    back_up().await;
+    std::fs::remove_file(unreadable).unwrap();
     agent.says(200, "ok").await;
+    back_up().await;
+    assert!(on_vault(&site, "vault check").await.succeeded);
 }
 
 #[tokio::test]

@@ -141,6 +141,38 @@ async fn the_agent_repairs_a_lost_pack_a_damaged_segment_and_a_lost_commit_from_
     assert!(configured(site, "vault check --level 2").await.succeeded);
 }
 
+#[tokio::test]
+async fn a_backup_takes_a_lost_commit_from_a_replica_or_else_bridges_the_gap() {
+    let (etcd, site, replica) = (Etcd::start(any_etcd()).await, Site::on_disk(), Site::on_disk());
+    prepare(&site, &etcd).await;
+    let copy = ["vault", "copy", "--to", replica.url()];
+    site.succeed(&site.on_vault(&copy)).await;
+    configure(&site, "", &format!("  replicas: {}\n", replica.url()));
+    let back_up = async |value: &str| {
+        write(&etcd.client(), [put("key", value, 0)]).await;
+        let output = configured(&site, "backup").await;
+        assert!(output.succeeded, "{}", output.err);
+        output.err
+    };
+    back_up("first").await;
+    back_up("second").await;
+    let older =
+        |site: &Site| files(&site.path("vault"), "/commit/").into_keys().nth_back(1).unwrap();
+    let commit = older(&site);
+    std::fs::remove_file(&commit).unwrap();
+    let said = back_up("repaired").await;
+    assert!(commit.exists() && !said.contains("Bridged"), "{said}");
+
+    for site in [&site, &replica] {
+        std::fs::remove_file(older(site)).unwrap();
+    }
+    let said = back_up("bridged").await;
+    assert!(said.contains("Bridged the gap"), "{said}");
+    assert_eq!(printed(&site, "get key").await, "bridged");
+    assert!(configured(&site, "vault check --level 2").await.succeeded);
+    assert!(configured(&site, &format!("vault check --from {}", replica.url())).await.succeeded);
+}
+
 async fn assert_noticed_at_the_end_of_the_log(damage: Damage) {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;

@@ -194,10 +194,12 @@ impl Chain {
         Ok(catalogue.stored(references))
     }
 
-    /// Stores a ledger of the head's state if the next commit's number is due for one.
+    /// Stores a ledger of the head's state if the next commit's number is due for one, or if it
+    /// is a bridge.
     async fn write_ledger(&self, draft: &mut Draft) -> Result<Option<LedgerRef>, ChainError> {
         let number = self.state.number();
-        if !(number + 1).is_multiple_of(self.access.limits().ledger_every) {
+        let is_due = (number + 1).is_multiple_of(self.access.limits().ledger_every);
+        if !is_due && !super::gap::is_bridge(&draft.actions) {
             return Ok(None);
         }
         let wraps = self.access.read_wraps(&self.head().seeds).await;

@@ -1,4 +1,5 @@
-//! Reading a chain in which an object is lost or damaged. Nothing is written to such a chain.
+//! Reading a chain in which an object is lost or damaged. Nothing but a [`bridge`] is written to
+//! such a chain.
 //!
 //! The head alone names every snapshot with its body's digest, and a body names everything else. So
 //! older commits, ledgers and pages are not needed to restore. What can be derived only with a gap
@@ -10,7 +11,14 @@
 //! chain with a gap only one is missing. If a chain has few commits or lost several, the hint
 //! decides: a prune writes the head's number there before it deletes anything.
 
+mod bridge;
+mod intervals;
 mod packs;
+mod replay;
+mod unnamed;
+
+pub(crate) use bridge::Bridge;
+pub(super) use bridge::is_bridge;
 
 use super::load::{self, Recent};
 use super::{Catalogue, Chain, ChainError, State, StoredCommit};

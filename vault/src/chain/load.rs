@@ -153,6 +153,10 @@ impl Chain {
             let state = newer.as_ref().map_or(&*self.state, |(state, _)| state);
             let next = read_if_there(&self.access, era, state.number() + 1).await?;
             let Some(next) = next else { break };
+            // A bridge follows only the state in its own ledger.
+            if gap::is_bridge(&next.commit.actions) {
+                return self.reload().await;
+            }
             let (state, recent) =
                 newer.get_or_insert_with(|| (State::clone(&self.state), self.recent.clone()));
             let digest = next.sha256;

@@ -135,6 +135,20 @@ impl State {
         State { head, sha256, objects: objects.into_iter().filter_map(stored).collect() }
     }
 
+    /// A state with the objects that a bridge has worked out, which must check them.
+    pub(super) fn rebuilt(
+        head: Commit,
+        sha256: Digest,
+        objects: BTreeMap<ObjectId, StoredObject>,
+    ) -> State {
+        State { head, sha256, objects }
+    }
+
+    /// Only the objects.
+    pub(super) fn into_objects(self) -> BTreeMap<ObjectId, StoredObject> {
+        self.objects
+    }
+
     /// Number of the head.
     pub fn number(&self) -> u64 {
         self.head.number

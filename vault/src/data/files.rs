@@ -12,6 +12,8 @@ use crate::data::vault::Vault;
 use crate::format::{NewObject, ObjectContext, ObjectId, open_files, seal_files};
 use crate::proto::action::Kind;
 use crate::proto::{NodeFiles, NodeIndex, NodeVersion, ObjectKind, ObjectRef, OmittedFile};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 /// With more nodes, the one that has stored nothing for longest is forgotten.
 const MAX_NODES: usize = 64;
@@ -74,7 +76,11 @@ impl Chain {
         let is_kept =
             |it: &&StoredObject| it.object.kind() == ObjectKind::Files && it.condemned.is_none();
         let mut kept: Vec<_> = self.state().objects().values().filter(is_kept).collect();
-        kept.sort_by_key(|it| std::cmp::Reverse(it.added));
+        // A bridge gives the same beginning to all versions whose commits are lost. Each version
+        // has a seed of its own, whose age orders them.
+        let seeds = self.head().seeds.iter().map(|seed| (&seed.seed_id, seed.created_ms));
+        let created_ms = BTreeMap::from_iter(seeds);
+        kept.sort_by_key(|it| Reverse((it.added, created_ms.get(&it.object.data_seed_id))));
         // A chain with a gap knows only what its head lists.
         let listed = self.head().node_files.iter().flat_map(|index| index.versions.iter().rev());
         let listed = listed.filter_map(|it| it.object.as_ref()).filter(|_| !self.gaps().is_empty());

@@ -260,7 +260,10 @@ impl Vault {
                 draft.removed.push(*id);
                 draft.condemned.push(*id);
             }
-            draft.added.push(object.clone());
+            // A bridge may have found the upload and added it.
+            if kept.iter().all(|(_, id)| id.to_bytes() != object.object_id) {
+                draft.added.push(object.clone());
+            }
             if passed {
                 draft.catalogue.proven.insert(snapshot, (level, when));
             }

@@ -13,12 +13,12 @@ mod thinned;
 mod transfer;
 
 use crate::chain::inventory::{commits, list_outside_log, objects};
-use crate::chain::{Chain, ChainError};
+use crate::chain::{Chain, ChainError, Digest};
 use crate::data::log::{Log, Place};
 use crate::data::restorable::{KINDS, Restorable, Scope};
 use crate::data::status;
 use crate::data::vault::Vault;
-use crate::format::{MAX_CLEAR_BYTES, ROOT_NAME, decode_root};
+use crate::format::{MAX_CLEAR_BYTES, ROOT_NAME, decode_root, sha256};
 use crate::open::relief::Relief;
 use crate::open::relief::superseded::copy_marks;
 use crate::proto::ObjectKind;
@@ -261,14 +261,22 @@ async fn check_same_chain(
             if mode == CopyMode::Mirror {
                 return Err(branch());
             }
-        } else if number >= head.floor
+        } else if let Some(ours) = own_digest(chain, &item.name, number).await?
             && let Some(theirs) = target.get_sealed(&item.name).await?
-            && let Some(ours) = access.store().get_sealed(&item.name).await?
         {
-            return if ours == theirs { Ok(()) } else { Err(branch()) };
+            return if ours == sha256(&theirs) { Ok(()) } else { Err(branch()) };
         }
     }
     Ok(())
+}
+
+/// The digest of a commit of the source, if it is known. Commits below the floor count too: that of
+/// a bridge may lie above all commits of a target that is only a little behind.
+async fn own_digest(chain: &Chain, name: &str, number: u64) -> Result<Option<Digest>, ChainError> {
+    if number < chain.head().floor {
+        return chain.recorded_digest(number).await;
+    }
+    Ok(chain.access().store().get_sealed(name).await?.map(|bytes| sha256(&bytes)))
 }
 
 /// The lengths of the wraps and commits, which the chain does not record.

@@ -242,7 +242,7 @@ impl Vault {
         }
         // The commits are the evidence of a stronger policy.
         if hinted && !options.precautions.keeps_commits && report.spared.is_empty() {
-            sweeper.commits(self, &commits, self.floor(&commits, options, clocks)).await?;
+            sweeper.commits(self, &commits, self.floor(&commits, clocks)).await?;
         }
         report.ended_uploads = self.end_abandoned_uploads(clocks).await;
         delete_stale_marks(self.chain()).await?;
@@ -290,12 +290,10 @@ impl Vault {
         plan(facts.chain(self.chain(), &kept, commits), options.grace, clocks)
     }
 
-    /// The lowest commit that stays.
-    fn floor(&self, commits: &[CommitFact], options: &PruneOptions, clocks: Clocks) -> u64 {
+    /// The lowest commit that stays. A bridge raises the head's floor above commits that are too
+    /// new to be deleted, and so may whoever has taken over an agent.
+    fn floor(&self, commits: &[CommitFact], clocks: Clocks) -> u64 {
         let recorded = self.head().floor;
-        if !options.precautions.doubts_floor {
-            return recorded;
-        }
         let facts = Facts::of(self.chain());
         let anew = ChainFacts { floor: 0, ..facts.chain(self.chain(), &[], commits) };
         recorded.min(next_floor(&anew, clocks.now_ms()))

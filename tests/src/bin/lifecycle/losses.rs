@@ -11,7 +11,8 @@ use crate::status::Status;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// The kinds of objects without which a chain cannot go on. The manual says to put them back.
+/// The kinds of objects whose loss can stop a chain. The manual says to put them back. A commit or
+/// a ledger may thus come back after a backup has bridged its gap.
 const VITAL_KINDS: [&str; 6] = ["vault", "commit", "ledger", "page", "keys", "keys2"];
 /// The kinds of objects that grow large enough for an archive rule.
 const LARGE_KINDS: [&str; 4] = ["seg", "pack", "log", "body"];

@@ -108,12 +108,21 @@ async fn describe(access: &Access, item: &ObjectInfo) -> Result<Option<ObjectRef
     Ok(describe_pack(&bytes, &expected, &access.keyring(), item.modified_ms).ok())
 }
 
-fn overlap(a: &ObjectRef, b: &ObjectRef) -> bool {
-    let places = |object: &ObjectRef| -> Option<Range<(u64, u64)>> {
-        let range = object.pack.as_ref()?;
-        Some((range.epoch, range.first_number)..(range.epoch, range.last_number.saturating_add(1)))
-    };
-    places(a).zip(places(b)).is_some_and(|(a, b)| a.start < b.end && b.start < a.end)
+/// The epoch and the numbers of a pack's log objects.
+pub(super) fn places(pack: &ObjectRef) -> Range<(u64, u64)> {
+    let Some(range) = &pack.pack else { return (0, 0)..(0, 0) };
+    (range.epoch, range.first_number)..(range.epoch, range.last_number.saturating_add(1))
+}
+
+/// Whether two packs have a log object in common.
+pub(super) fn overlap(a: &ObjectRef, b: &ObjectRef) -> bool {
+    let (a, b) = (places(a), places(b));
+    a.start < b.end && b.start < a.end
+}
+
+/// Whether all log objects of a pack have expired.
+pub(super) fn has_expired(head: &Commit, pack: &ObjectRef) -> bool {
+    pack.pack.as_ref().is_some_and(|range| head.has_expired((range.epoch, range.last_number)))
 }
 
 fn unless_unreadable<T>(read: Result<T, ChainError>) -> Result<Option<T>, ChainError> {

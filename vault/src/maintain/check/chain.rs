@@ -124,7 +124,10 @@ impl Checker<'_> {
     pub(super) fn gaps(&mut self) {
         for gap in self.vault.chain().gaps().to_vec() {
             if !self.report.findings.iter().any(|finding| finding.object == gap.name) {
-                let detail = format!("{}; this chain can be read but not written", gap.detail);
+                let detail = format!(
+                    "{}; until a backup bridges the gap, this chain can only be read",
+                    gap.detail
+                );
                 self.add_finding(&gap.name, detail, Vec::new());
             }
         }

@@ -44,8 +44,6 @@ pub struct Precautions {
     pub spared_below: u64,
     /// Whether no commit is deleted.
     pub keeps_commits: bool,
-    /// Whether commits below the head's floor stay if the floor's own rules keep them.
-    pub doubts_floor: bool,
 }
 
 impl Vault {

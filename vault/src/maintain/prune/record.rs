@@ -50,8 +50,10 @@ pub(super) fn record(
         let reason = format!("{} objects", draft.condemned.len());
         add_action(&mut draft, Kind::Condemn, 0, &reason);
     }
-    let known = |id: &&ObjectId| chain.state().objects().contains_key(id);
-    draft.swept = swept.iter().filter(known).copied().collect();
+    // A bridge since the sweep may not have known that an object was condemned.
+    let is_condemned =
+        |id: &&ObjectId| chain.state().objects().get(id).is_some_and(|it| it.condemned.is_some());
+    draft.swept = swept.iter().filter(is_condemned).copied().collect();
     if !draft.swept.is_empty() {
         let reason = format!("{} objects", draft.swept.len());
         add_action(&mut draft, Kind::Sweep, 0, &reason);
