@@ -9,8 +9,8 @@
 //! | [`config`] | reads agent.yaml |
 //! | [`etcd`] | asks the members: status, streams, hashes, leases |
 //! | [`vaults`] | opens the vault, reads back what was stored, finds damage |
-//! | [`report`] | alarms, the state file, health, metrics, hooks, the status in the vault |
-//! | [`context`] | hands all of the above to the rest |
+//! | [`report`] | problems, the state file, health, metrics, hooks, the status in the vault |
+//! | [`context`] | hands all of the above to the rest, and owns the open vault |
 //! | [`log`] | follows every revision |
 //! | `stores` | keeps the replicas and the node's files, and watches what each store can restore |
 //! | [`snapshot`] | one round, from its plan to a verified snapshot |

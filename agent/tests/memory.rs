@@ -10,7 +10,6 @@ use holdfast_agent::daemon::drill::Drill;
 use holdfast_agent::daemon::jobs::Worker;
 use holdfast_agent::daemon::run::{AgentError, Parts, RunEnd, daemon, once};
 use holdfast_agent::daemon::socket::notify_of_findings;
-use holdfast_agent::report::metrics::Metrics;
 use holdfast_agent::report::shared::Shared;
 use holdfast_agent::report::state::{AgentState, DrillFailure};
 use holdfast_agent::vaults::damage::DamagedObject;

@@ -9,8 +9,6 @@ use holdfast_agent::context::Context;
 use holdfast_agent::daemon::cycle::Job;
 use holdfast_agent::daemon::jobs::Worker;
 use holdfast_agent::daemon::run::{Parts, RunEnd, once};
-use holdfast_agent::report::metrics::Metrics;
-use holdfast_agent::report::shared::Shared;
 use holdfast_agent::report::state::AgentState;
 use holdfast_vault::format::SystemEntropy;
 use holdfast_vault::init::VaultOptions;
@@ -21,7 +19,6 @@ use holdfast_vault::keys::{
 use holdfast_vault::relief::reliefs;
 use holdfast_vault::vault::Vault;
 use holdfast_vault::{Store, StoreOptions};
-use jiff::Timestamp;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -142,10 +142,10 @@ mod tests {
 
     #[test]
     fn only_an_answer_begins_or_ends_the_warning() {
-        let (unknown, raised) = (V2Keys::Unknown(String::new()), warning(V2Keys::Present, &[]));
+        let (unknown, raised) = (V2Keys::Unknown(String::new()), warning(V2Keys::Present, false));
         assert!(raised.is_some());
-        assert_eq!(warning(unknown.clone(), &[]), None);
-        assert_eq!(warning(unknown, raised.as_slice()), raised);
-        assert_eq!(warning(V2Keys::None, raised.as_slice()), None);
+        assert_eq!(warning(unknown.clone(), false), None);
+        assert_eq!(warning(unknown, true), raised);
+        assert_eq!(warning(V2Keys::None, true), None);
     }
 }

@@ -301,6 +301,7 @@ pub(crate) fn rss_anon_bytes() -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::report::problems::Kind;
 
     fn has(page: &str, line: &str) -> bool {
         page.lines().any(|have| have == line)
@@ -353,6 +354,24 @@ mod tests {
         metrics.recovery_point.set(60.0);
         metrics.show_no_backup_yet();
         assert!(has(&page(&metrics), "holdfast_recovery_point_age_seconds 30"));
+    }
+
+    #[test]
+    fn each_serious_problem_shows_under_its_kind_and_in_a_metric_that_has_an_alert() {
+        let rules = include_str!("../../../etc/prometheus/holdfast.rules.yaml");
+        let rounds = Schedule::parse("0 * * * *", &holdfast_policies::zone::Zone::utc()).unwrap();
+        for kind in Kind::ALL.iter().filter(|kind| kind.is_of_backup() || kind.is_of_duty()) {
+            let (metrics, now) = (Metrics::new(), Timestamp::UNIX_EPOCH);
+            let mut current = CurrentState::default();
+            current.state.problems.set(*kind, "", ["cause".to_owned()]);
+            metrics.show(&current, &rounds, now);
+            let page = metrics.page(0).unwrap();
+            let own = format!("holdfast_problems{{kind=\"{}\"}} 1", kind.name());
+            let counted = page.lines().filter(|line| line.starts_with("holdfast_problems"));
+            assert!(counted.filter(|line| !line.ends_with(" 0")).eq([&own]), "{page}");
+            let alerted = if kind.is_of_duty() { "holdfast_outages" } else { "holdfast_alarms" };
+            assert!(has(&page, &format!("{alerted} 1")) && rules.contains(alerted), "{page}");
+        }
     }
 
     #[test]

@@ -22,8 +22,17 @@ fn first_expiry(file: &Path) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Metrics, table::sample};
+    use super::super::Metrics;
     use super::*;
+    use prometheus::core::Collector;
+
+    /// Unlike `with_label_values`, it adds no sample.
+    fn sample(family: &dyn Collector, label: &str) -> Option<f64> {
+        let families = family.collect();
+        let mut samples = families.iter().flat_map(|family| family.get_metric());
+        let found = samples.find(|sample| sample.get_label().iter().any(|of| of.value() == label));
+        found.map(|sample| sample.get_gauge().get_value())
+    }
 
     #[test]
     fn the_earliest_expiry_of_each_readable_file_is_shown() {
