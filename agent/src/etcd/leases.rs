@@ -5,23 +5,28 @@ use futures::{StreamExt, TryStreamExt};
 use holdfast_api::client::{ClientError, Member};
 use holdfast_api::etcdserverpb::{LeaseLeasesRequest, LeaseTimeToLiveRequest};
 use holdfast_vault::proto::{LeaseList, LogLease};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Leases by id. One without a time to live had ended when it was asked for.
 pub(crate) type KnownLeases = BTreeMap<i64, LogLease>;
 
-/// Asks for these leases. One that has ended keeps the time that is known for it.
+/// Asks for these leases. Each is unanswered in `known` until its answer has come, also if this is
+/// cancelled. One that has ended keeps the time that is known for it.
 pub(crate) async fn learn(
     member: &Member,
-    known: &mut KnownLeases,
+    known: &RefCell<KnownLeases>,
     ids: impl Iterator<Item = i64>,
 ) -> Result<(), ClientError> {
     let ids: BTreeSet<i64> = ids.filter(|id| *id != 0).collect();
+    for id in &ids {
+        known.borrow_mut().entry(*id).and_modify(|lease| lease.is_unanswered = true);
+    }
     let mut answers = futures::stream::iter(ids).map(|id| ask(member, id)).buffer_unordered(16);
     while let Some(lease) = answers.try_next().await? {
-        if lease.ttl_seconds > 0 || !known.contains_key(&lease.id) {
-            known.insert(lease.id, lease);
-        }
+        let mut known = known.borrow_mut();
+        let earlier = known.get(&lease.id).filter(|_| lease.ttl_seconds <= 0).copied();
+        known.insert(lease.id, LogLease { is_unanswered: false, ..earlier.unwrap_or(lease) });
     }
     Ok(())
 }
@@ -34,18 +39,20 @@ async fn ask(member: &Member, id: i64) -> Result<LogLease, ClientError> {
     Ok(LogLease { id, ttl_seconds, remaining_seconds, ..LogLease::default() })
 }
 
-/// Lists all leases, and leaves them in `known`. Those that it has already are not asked for.
+/// Lists all leases, and adds them to `known`. Those that it has an answer for are not asked for.
 pub(crate) async fn list(
     member: &Member,
-    known: &mut KnownLeases,
+    known: &RefCell<KnownLeases>,
 ) -> Result<LeaseList, ClientError> {
     let from_revision = member.linearizable_header().await?.revision;
     let listed =
         member.check("LeaseLeases", member.lease().lease_leases(LeaseLeasesRequest {}).await)?;
     let ids: BTreeSet<i64> = listed.leases.iter().map(|lease| lease.id).collect();
-    let new: Vec<i64> = ids.iter().copied().filter(|id| !known.contains_key(id)).collect();
-    learn(member, known, new.into_iter()).await?;
-    known.retain(|id, lease| ids.contains(id) && lease.ttl_seconds > 0);
+    let is_told = |lease: &LogLease| lease.ttl_seconds > 0 && !lease.is_unanswered;
+    let new = Vec::from_iter(ids.iter().filter(|id| !known.borrow().get(id).is_some_and(is_told)));
+    learn(member, known, new.into_iter().copied()).await?;
+    let leases = ids.iter().filter_map(|id| known.borrow().get(id).copied());
+    let leases = leases.filter(|lease| lease.ttl_seconds > 0).collect();
     let to_revision = member.linearizable_header().await?.revision;
-    Ok(LeaseList { from_revision, to_revision, leases: known.values().copied().collect() })
+    Ok(LeaseList { from_revision, to_revision, leases })
 }

@@ -11,16 +11,15 @@ use holdfast_policies::history::MARKS;
 
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::format::{LogRecords, Record};
-use holdfast_vault::log::LogWriter;
+use holdfast_vault::log::{LogWriter, STAND_IN_TTL_SECONDS};
 use holdfast_vault::proto::{LeaseList, LogGap, LogLease, LogObject};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use tokio::time::Instant;
 
 /// An object with this many bytes of records is sealed early.
 const OBJECT_BYTES: u64 = 4 << 20;
-/// Stands in for the TTL of a lease about which etcd gave no answer in time. A restore uses it only
-/// if nothing else in the vault knows the lease, whose client may live and must get time to renew it.
-const UNANSWERED_TTL_SECONDS: i64 = 3600;
 
 /// Above this number, leases are asked for again instead of being remembered.
 const KNOWN_LEASES: usize = 200_000;
@@ -32,7 +31,8 @@ pub(super) struct Recorder<'a> {
     pub(super) object: LogObject,
     /// The last revision that it has.
     pub(super) end: HistoryEnd,
-    pub(super) leases: KnownLeases,
+    /// The watch and the lists fill it, and each list removes the leases that have ended.
+    pub(super) leases: Rc<RefCell<KnownLeases>>,
     /// The leases that the object's records name, each with its first revision.
     pub(super) used_leases: BTreeMap<i64, i64>,
     /// Those that it names after its last deletion.
@@ -47,8 +47,8 @@ pub(super) struct Recorder<'a> {
 
     /// A list that waits until the watch has reached its revision.
     lease_list: Option<LeaseList>,
-    /// The leases of the last list, which need not be stored again.
-    listed_leases: Option<Vec<LogLease>>,
+    /// The ids and TTLs of the last list, which need not be stored again.
+    listed_ttls: Option<Vec<(i64, i64)>>,
     /// The last revision that was sealed with an unanswered lease, until a later list answers for it.
     unanswered_through: Option<i64>,
     sensitive_prefixes: Vec<Vec<u8>>,
@@ -85,7 +85,7 @@ impl<'a> Recorder<'a> {
             writer,
             object: following(start, &end),
             end,
-            leases: KnownLeases::new(),
+            leases: Rc::default(),
             used_leases: BTreeMap::new(),
             current_leases: BTreeSet::new(),
             reused_leases: BTreeMap::new(),
@@ -95,7 +95,7 @@ impl<'a> Recorder<'a> {
             last_time_ms: 0,
 
             lease_list: None,
-            listed_leases: None,
+            listed_ttls: None,
             unanswered_through: None,
             sensitive_prefixes: log.context.config.vault.sensitive_prefixes(),
             deletions: many.map(|many| Watch::new(many as usize)),
@@ -167,21 +167,19 @@ impl<'a> Recorder<'a> {
 
     /// Takes a list of all leases. It is stored if it has changed, or answers for a lease whose TTL
     /// the log lacks. The first list of an epoch does that for the epoch before.
-    pub(super) fn add_leases(&mut self, mut list: LeaseList) {
-        if self.unanswered_through.take_if(|through| *through <= list.from_revision).is_some() {
+    pub(super) fn add_leases(&mut self, list: LeaseList) {
+        let is_listed = |id: &i64| list.leases.binary_search_by_key(id, |lease| lease.id).is_ok();
+        self.leases.borrow_mut().retain(|id, _| self.used_leases.contains_key(id) || is_listed(id));
+        let ttls = Vec::from_iter(list.leases.iter().map(|lease| (lease.id, lease.ttl_seconds)));
+        // One of the leases is that of the election.
+        let may_answer_earlier_epoch = self.listed_ttls.is_none() && ttls.len() > 1;
+        let answers = self.unanswered_through.take_if(|through| *through <= list.from_revision);
+        if answers.is_some() || may_answer_earlier_epoch {
             self.unsealed_since.get_or_insert_with(Instant::now);
-        } else if self.listed_leases.as_ref() == Some(&list.leases) {
+        } else if self.listed_ttls.as_ref() == Some(&ttls) {
             return;
         }
-        self.listed_leases = Some(list.leases.clone());
-        // The list does not see that an id was granted again; a write with it does.
-        for listed in &mut list.leases {
-            let is_newer =
-                |known: &&LogLease| ![0, listed.ttl_seconds].contains(&known.ttl_seconds);
-            *listed = self.leases.get(&listed.id).filter(is_newer).copied().unwrap_or(*listed);
-        }
-        self.leases.retain(|id, _| self.used_leases.contains_key(id));
-        self.leases.extend(list.leases.iter().map(|lease| (lease.id, *lease)));
+        self.listed_ttls = Some(ttls);
         self.lease_list = Some(list);
     }
 
@@ -207,11 +205,13 @@ impl<'a> Recorder<'a> {
         let known = |(id, revision): (&i64, &i64)| {
             let unanswered = LogLease {
                 id: *id,
-                ttl_seconds: UNANSWERED_TTL_SECONDS,
+                ttl_seconds: STAND_IN_TTL_SECONDS,
                 is_unanswered: true,
                 ..LogLease::default()
             };
-            let lease = self.leases.get(id).copied().unwrap_or(unanswered);
+            let lease = self.leases.borrow().get(id).copied();
+            let lease =
+                lease.filter(|it| it.ttl_seconds > 0 || !it.is_unanswered).unwrap_or(unanswered);
             (lease.ttl_seconds > 0).then_some(LogLease { revision: *revision, ..lease })
         };
         let used_leases =
@@ -234,8 +234,8 @@ impl<'a> Recorder<'a> {
         self.used_leases.clear();
         self.reused_leases.clear();
         self.current_leases.clear();
-        if self.leases.len() > KNOWN_LEASES {
-            self.leases.clear();
+        if self.leases.borrow().len() > KNOWN_LEASES {
+            self.leases.borrow_mut().clear();
         }
         // After a gap the log restores nothing until a snapshot follows.
         let complete_ms = self.log.link.incident().map_or(self.object.complete_ms, |_| 0);

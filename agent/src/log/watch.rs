@@ -15,7 +15,7 @@ use super::recorder::Recorder;
 use super::source::Source;
 use super::term::End;
 use crate::etcd::continuity::{Continuity, compact_revision};
-use crate::etcd::leases;
+use crate::etcd::leases::{self, KnownLeases};
 use crate::etcd::survey::{ConnectError, connect_with_limit};
 use crate::report::attempts::Attempts;
 use crate::report::problems::Kind;
@@ -28,6 +28,7 @@ use holdfast_api::etcdserverpb::{
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::proto::LeaseList;
+use std::cell::RefCell;
 use std::convert::Infallible;
 use std::pin::pin;
 use std::time::Duration;
@@ -181,7 +182,8 @@ impl Recorder<'_> {
         let has_fragments = self.through() < fragments_through;
         let (mut session, mut responses) = self.begin(member, has_fragments).await?;
         let mut marks = pin!(marks(member, every, self.object.compact_revision));
-        let mut lists = pin!(lease_lists(member, every));
+        let known = self.leases.clone();
+        let mut lists = pin!(lease_lists(member, &known, every));
         let (mut wanted, mut due, mut last) = (log.link.wanted.subscribe(), None::<Mark>, None);
         // A stop records all that etcd has acknowledged before it.
         let mut stop = pin!(log.shutdown.wait().then(|()| member.linearizable_header()).fuse());
@@ -356,9 +358,12 @@ impl Recorder<'_> {
         let new = used.clone().filter(|id| has_deletion || !self.current_leases.contains(id));
         let ids = new.chain(earlier.into_iter().flatten());
         // At once, because a lease may end soon.
-        let learned = timeout(MAX_DELAY, leases::learn(member, &mut self.leases, ids)).await;
+        let learned = timeout(MAX_DELAY, leases::learn(member, &self.leases, ids)).await;
         session.lacks_leases = !matches!(learned, Ok(Ok(())));
-        if used.filter_map(|id| self.leases.get(&id)).any(|lease| lease.ttl_seconds <= 0) {
+        if used
+            .filter_map(|id| self.leases.borrow().get(&id).copied())
+            .any(|lease| lease.ttl_seconds <= 0)
+        {
             self.log.pace.borrow_mut().miss_lease(Instant::now().into_std());
         }
         for revision in &revisions {
@@ -399,12 +404,19 @@ fn marks(
 }
 
 /// The list of all leases, again and again. A long list is asked for less often.
-fn lease_lists(member: &Member, every: Duration) -> impl Stream<Item = LeaseList> {
-    stream::unfold(leases::KnownLeases::new(), move |mut known| async move {
+fn lease_lists(
+    member: &Member,
+    known: &RefCell<KnownLeases>,
+    every: Duration,
+) -> impl Stream<Item = LeaseList> {
+    stream::unfold(0, move |count: usize| async move {
         loop {
-            tokio::time::sleep(every.max(Duration::from_millis(5 * known.len() as u64))).await;
-            match without_pauses(leases::list(member, &mut known)).await {
-                Ok(list) => return Some((list, known)),
+            tokio::time::sleep(every.max(Duration::from_millis(5 * count as u64))).await;
+            match without_pauses(leases::list(member, known)).await {
+                Ok(list) => {
+                    let count = list.leases.len();
+                    return Some((list, count));
+                }
                 Err(error) => tracing::debug!(%error, "Cannot list the leases."),
             }
         }

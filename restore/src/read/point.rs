@@ -8,6 +8,8 @@ mod deletion;
 mod leases;
 mod time;
 
+pub use leases::note_on_leases;
+
 use holdfast_policies::outcome::{Caveat, Kind, Noted};
 use holdfast_vault::Vault;
 use holdfast_vault::chain::{Chain, Gap};
@@ -437,7 +439,7 @@ impl Selected {
             "the log adds {}; users, roles and the counts above are those of revision {after}",
             text::count(through - after, "revision")
         ));
-        self.notes.extend(leases::note(&tail));
+        self.notes.extend(note_on_leases(&tail));
         Selected { log: Some(tail), is_after_snapshot: true, ..self }
     }
 }

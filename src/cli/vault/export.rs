@@ -71,6 +71,9 @@ pub(super) async fn export(
         output::reserve_stdout();
     }
     outln!("snapshot {}: {}{raised}", selected.number, selected.reason);
+    if let Some(note) = selected.log.as_ref().and_then(point::note_on_leases) {
+        outln!("{note}");
+    }
     let permit = consent::permit(outcome, Consent::Implied)?;
     let progress = Progress::reading("Exporting", vault.store(), state.reader.fetch_bytes());
     let exported = write(&state, destination, bump.to, &permit).await?;

@@ -2,7 +2,7 @@
 
 use super::logged::*;
 use super::running::Agent;
-use holdfast_api::etcdserverpb::LeaseRevokeRequest;
+use holdfast_api::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 use holdfast_peers::any_etcd;
 use holdfast_tests::etcd::Etcd;
 use holdfast_tests::site::Site;
@@ -37,12 +37,41 @@ async fn plan(site: &Site, state: &State) -> String {
 async fn a_later_list_tells_the_ttl() {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     let (_agent, state) = stored_late(&site, &etcd, 2).await;
-    eventually(async || match plan(&site, &state).await {
+    assert_restored_once_told(&site, &state).await;
+}
+
+#[tokio::test]
+async fn the_list_of_the_next_agent_tells_the_ttl_although_nothing_is_written() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    let (agent, state) = stored_late(&site, &etcd, 3600).await;
+    drop(agent);
+    let _next = active(&site).await;
+    assert_restored_once_told(&site, &state).await;
+}
+
+async fn assert_restored_once_told(site: &Site, state: &State) {
+    eventually(async || match plan(site, state).await {
         plan if plan.contains(NEVER_TOLD) => Err(plan),
         _ => Ok(()),
     })
     .await;
-    state.assert_restored_by_revision(&site).await;
+    state.assert_restored_by_revision(site).await;
+}
+
+#[tokio::test]
+async fn an_id_that_is_granted_again_gets_its_new_ttl() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let (proxy, delay) = watch_proxy::delaying(&etcd.endpoint(), "/LeaseTimeToLive").await;
+    reconfigure(&site, &etcd.endpoint(), &proxy);
+    let (mut agent, client) = (active(&site).await, etcd.client());
+    for ttl in [1000, 100_000] {
+        drop(client.lease().lease_revoke(LeaseRevokeRequest { id: 7 }).await);
+        client.lease().lease_grant(LeaseGrantRequest { id: 7, ttl }).await.unwrap();
+        agent.stored(write(&client, [put("lock", "", 7)]).await).await;
+        delay.send_replace(Duration::from_secs(2));
+    }
+    assert_restored_once_told(&site, &State::of(&etcd).await).await;
 }
 
 #[tokio::test]

@@ -43,7 +43,7 @@ pub use packs::{Pack, Packs};
 pub use route::{Obstacle, Route};
 pub(crate) use search::Mark;
 pub(crate) use tail::TailRecords;
-pub use tail::{LogTail, Until};
+pub use tail::{LogTail, STAND_IN_TTL_SECONDS, Until};
 pub use times::TimeDoubt;
 pub use writer::{LogWriter, NewEpoch, SealedLog, store_verified};
 

@@ -34,7 +34,7 @@ impl OtherBuckets {
         base: &SnapshotReader,
     ) -> Result<OtherBuckets, AuditError> {
         let small = small_buckets(base).await?;
-        let leases = leases::list(member, &mut KnownLeases::new()).await?;
+        let leases = leases::list(member, &Default::default()).await?;
         let changed = changed(member, status, &base.facts(), &small).await?;
         Ok(OtherBuckets { small, leases, changed })
     }

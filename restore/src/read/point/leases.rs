@@ -2,8 +2,8 @@
 
 use holdfast_core::buckets::{LEASE, Lease};
 use holdfast_vault::chain::Chain;
-use holdfast_vault::log::LogTail;
-use holdfast_vault::proto::{CatalogueEntry, LogLease};
+use holdfast_vault::log::{LogTail, STAND_IN_TTL_SECONDS};
+use holdfast_vault::proto::CatalogueEntry;
 use holdfast_vault::snapshot::SnapshotReader;
 
 use crate::read::fetch::{FetchError, small_buckets};
@@ -12,8 +12,8 @@ use crate::support::text;
 /// The most leases that a note names.
 const MOST_NAMED: usize = 8;
 
-/// Asks the snapshot that `tail` begins at, and the first one after its end. A lease that the later
-/// one lacks has ended. A snapshot that cannot be read tells nothing.
+/// Asks the first snapshot after the end of `tail`. The one that `tail` begins at may know an earlier
+/// grant of the same id, so it only improves a guess. A snapshot that cannot be read tells nothing.
 pub(super) async fn answer_from_snapshots(
     tail: &mut LogTail,
     chain: &Chain,
@@ -23,17 +23,22 @@ pub(super) async fn answer_from_snapshots(
         entry.lineage_id == base.lineage_id && entry.revision >= tail.through
     };
     let later = chain.catalogue().entries().filter(is_later).min_by_key(|entry| entry.revision);
-    for entry in [base].into_iter().chain(later) {
-        if tail.unanswered_leases().next().is_none() {
-            return;
+    if tail.unanswered_leases().next().is_none() {
+        return;
+    }
+    for earlier in leases_of(chain, base.number).await.unwrap_or_default() {
+        if let Some(lease) = tail.leases.get_mut(&earlier.id)
+            && lease.is_unanswered
+            && lease.ttl_seconds == STAND_IN_TTL_SECONDS
+        {
+            lease.ttl_seconds = earlier.ttl_seconds;
         }
-        let Ok(stored) = leases_of(chain, entry.number).await else { continue };
-        for Lease { id, ttl_seconds, .. } in stored {
-            if let Some(lease) = tail.leases.get_mut(&id).filter(|lease| lease.is_unanswered) {
-                *lease = LogLease { ttl_seconds, is_unanswered: false, ..*lease };
-            }
-        }
-        tail.leases.retain(|_, lease| !lease.is_unanswered || lease.revision > entry.revision);
+    }
+    if let Some(later) = later
+        && let Ok(stored) = leases_of(chain, later.number).await
+    {
+        stored.iter().for_each(|it| tail.answer_lease(it.id, it.ttl_seconds, later.revision));
+        tail.end_unanswered_leases(later.revision, |_| false);
     }
 }
 
@@ -42,13 +47,10 @@ async fn leases_of(chain: &Chain, number: u64) -> Result<Vec<Lease>, FetchError>
     Ok(small.entries(LEASE).filter_map(|(_, value)| Lease::decode(value).ok()).collect())
 }
 
-/// The note about leases whose TTL nothing in the vault knows.
-pub(super) fn note(tail: &LogTail) -> Option<String> {
-    let stand_in = tail.unanswered_leases().next()?.ttl_seconds;
-    let ids = tail.unanswered_leases().take(MOST_NAMED).map(|lease| format!("{:x}", lease.id));
-    Some(format!(
-        "etcd never told the TTL of {} ({}), so a restore grants {stand_in} s",
-        text::count(tail.unanswered_leases().count(), "lease"),
-        Vec::from_iter(ids).join(", ")
-    ))
+/// The note about leases whose TTL is a guess.
+pub fn note_on_leases(tail: &LogTail) -> Option<String> {
+    let named = tail.unanswered_leases().take(MOST_NAMED);
+    let named = Vec::from_iter(named.map(|it| format!("{:x} gets {} s", it.id, it.ttl_seconds)));
+    let count = text::count(tail.unanswered_leases().count(), "lease");
+    (!named.is_empty()).then(|| format!("etcd never told the TTL of {count}: {}", named.join(", ")))
 }

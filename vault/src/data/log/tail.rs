@@ -4,16 +4,21 @@
 //! which a restore needs before the first record. A [`Log`] that caches fetches each of them once.
 
 use super::times::{TimeDoubt, Timeline};
-use super::{Log, LogCursor, Obstacle, Route};
+use super::{Log, LogCursor, Obstacle, Place, Route};
 use crate::chain::{Chain, ChainError};
 use crate::data::snapshot::SnapshotError;
 use crate::format::{OwnedRecord, Record};
 use crate::proto::{CatalogueEntry, LogLease, LogObject};
+use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// The most objects after a tail's end that are searched for the TTLs that it lacks. The writer
 /// stores a list of leases as soon as etcd answers again.
 const MOST_ANSWERING_OBJECTS: usize = 1_000;
+
+/// The TTL of a lease about which etcd has never answered. Its client may live, and must get the
+/// time to renew it after a restore.
+pub const STAND_IN_TTL_SECONDS: i64 = 3600;
 
 /// Where a tail should end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,6 +98,7 @@ impl LogTail {
         let moment_ms = if let Until::Time(time_ms) = until { time_ms } else { i64::MAX };
         let (mut cursor, mut timeline) =
             (self.cursor(), Timeline::new(base.moment_ms(), moment_ms));
+        let mut last = None;
         while !self.continues && until != Until::Revision(self.through) {
             let Some((log, _)) = cursor.next(false).await? else {
                 (self.obstacle, self.complete_ms) =
@@ -126,9 +132,10 @@ impl LogTail {
             self.stored_bytes += log.size_bytes();
             self.add_leases(&log.message);
             self.answer_leases(&log.message);
+            last = Some((log.position.epoch, log.position.number));
         }
-        if self.continues || until == Until::Revision(self.through) {
-            self.read_answers(cursor).await?;
+        if let Some(last) = last {
+            self.read_answers(&base.lineage_id, last).await?;
         }
         self.doubt = timeline.doubt;
         if self.doubt.is_none() && moment_ms < i64::MAX {
@@ -138,22 +145,52 @@ impl LogTail {
         Ok(())
     }
 
-    /// Reads on beyond the tail's end until each lease has its TTL. Damage there fails no restore.
-    async fn read_answers(&mut self, mut cursor: LogCursor) -> Result<(), ChainError> {
-        for _ in 0..MOST_ANSWERING_OBJECTS {
-            if self.unanswered_leases().next().is_none() {
-                break;
-            }
-            match cursor.next(false).await {
-                Ok(Some((log, _))) => self.answer_leases(&log.message),
-                Err(error) if !error.is_lost_or_unavailable() => return Err(error),
-                Ok(None) | Err(_) => break,
+    /// Reads on after the tail's `last` object until each lease has its TTL. A route would leave out
+    /// objects without revisions. Damage there fails no restore.
+    async fn read_answers(&mut self, lineage: &Bytes, last: Place) -> Result<(), ChainError> {
+        let log = self.log.clone();
+        let later = log.runs_of(lineage).filter(|run| run.epoch() >= last.0).map(|run| {
+            let first = if run.epoch() == last.0 { last.1 + 1 } else { 0 };
+            (run.epoch(), run.numbers.start.max(first)..run.numbers.end)
+        });
+        let mut left = MOST_ANSWERING_OBJECTS;
+        for (epoch, numbers) in Vec::from_iter(later) {
+            for number in numbers {
+                if left == 0 || self.unanswered_leases().next().is_none() {
+                    return Ok(());
+                }
+                left -= 1;
+                match log.read((epoch, number)).await {
+                    Ok(object) => self.answer_leases(&object.message),
+                    Err(error) if error.is_lost_or_unavailable() => {}
+                    Err(error) => return Err(error),
+                }
             }
         }
         Ok(())
     }
 
-    /// The leases at its end whose TTL is a stand-in.
+    /// Takes the TTL of an unanswered lease from a witness that is not older than the lease's record.
+    pub fn answer_lease(&mut self, id: i64, ttl_seconds: i64, witnessed_revision: i64) {
+        if let Some(lease) = self.leases.get_mut(&id)
+            && lease.is_unanswered
+            && lease.revision <= witnessed_revision
+        {
+            (lease.ttl_seconds, lease.is_unanswered) = (ttl_seconds, false);
+        }
+    }
+
+    /// Ends the doubt about each lease that was named by `revision`, and that a list of all leases
+    /// at that revision lacks. It has ended: it keeps a TTL that etcd has once told, or is left out.
+    pub fn end_unanswered_leases(&mut self, revision: i64, is_listed: impl Fn(i64) -> bool) {
+        self.leases.retain(|id, lease| {
+            let has_ended = lease.is_unanswered && lease.revision <= revision && !is_listed(*id);
+            lease.is_unanswered &= !has_ended;
+            !has_ended || lease.ttl_seconds != STAND_IN_TTL_SECONDS
+        });
+    }
+
+    /// The leases at its end whose TTL is a guess.
     pub fn unanswered_leases(&self) -> impl Iterator<Item = &LogLease> {
         self.leases.values().filter(|lease| lease.is_unanswered)
     }
@@ -201,8 +238,10 @@ impl LogTail {
     fn add_leases(&mut self, object: &LogObject) {
         let used = object.used_leases.iter().filter(|lease| lease.revision <= self.through);
         for used in used {
-            let known = self.leases.get(&used.id).filter(|_| used.is_unanswered).unwrap_or(used);
-            self.leases.insert(used.id, LogLease { revision: used.revision, ..*known });
+            // An earlier answer may be about another grant of that id, but is the better guess.
+            let is_stand_in = used.is_unanswered && used.ttl_seconds == STAND_IN_TTL_SECONDS;
+            let guess = self.leases.get(&used.id).filter(|_| is_stand_in).unwrap_or(used);
+            self.leases.insert(used.id, LogLease { ttl_seconds: guess.ttl_seconds, ..*used });
         }
         if let Some(list) = &object.lease_list
             && self.after < list.from_revision
@@ -216,21 +255,20 @@ impl LogTail {
         }
     }
 
-    /// Takes the TTLs of unanswered leases from an object, which may lie beyond the tail's end. A
-    /// lease that a later list lacks has ended, and is left out like the others that have.
+    /// Takes the TTLs of unanswered leases from an object, which may lie beyond the tail's end.
     fn answer_leases(&mut self, object: &LogObject) {
         if self.unanswered_leases().next().is_none() {
             return;
         }
-        let list = object.lease_list.as_ref();
-        let told = list.into_iter().flat_map(|list| &list.leases).chain(&object.used_leases);
-        for told in told.filter(|told| !told.is_unanswered) {
-            if let Some(lease) = self.leases.get_mut(&told.id).filter(|own| own.is_unanswered) {
-                *lease = LogLease { revision: lease.revision, ..*told };
-            }
+        for told in object.used_leases.iter().filter(|told| !told.is_unanswered) {
+            self.answer_lease(told.id, told.ttl_seconds, told.revision);
         }
-        if let Some(list) = list {
-            self.leases.retain(|_, own| !own.is_unanswered || own.revision > list.from_revision);
+        if let Some(list) = &object.lease_list {
+            for told in list.leases.iter().filter(|told| !told.is_unanswered) {
+                self.answer_lease(told.id, told.ttl_seconds, list.from_revision);
+            }
+            let is_listed = |id| list.leases.iter().any(|listed| listed.id == id);
+            self.end_unanswered_leases(list.from_revision, is_listed);
         }
     }
 }
