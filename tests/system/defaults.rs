@@ -175,7 +175,9 @@ async fn a_copy_needs_take_over_while_the_cluster_of_a_cron_job_shows_life() {
 #[tokio::test]
 async fn only_a_server_of_another_ca_beside_a_node_with_the_stored_one_is_a_new_installation() {
     let pkis = [(); 3].map(|()| Arc::new(Pki::new()));
-    for (own, shown, is_refused) in [(1, 0, true), (0, 0, true), (1, 2, true), (0, 2, false)] {
+    let cases = [(1, 0, true), (0, 0, true), (1, 2, true), (0, 2, false), (0, 2, true)];
+    for (own, shown, has_address) in cases {
+        let is_refused = (own, shown, has_address) != (0, 2, true);
         let options = Options::new(any_etcd());
         let (mut old, site) = (Etcd::start_with(options.with_tls(&pkis[0])).await, Site::on_disk());
         write(&old.client(), [put("owner", "production", 0)]).await;
@@ -184,8 +186,8 @@ async fn only_a_server_of_another_ca_beside_a_node_with_the_stored_one_is_a_new_
         site.init().await;
         site.back_up().await;
         old.kill().await;
-        let data_dir =
-            site.restore("rebuilt", "3.6", &["--peer-url", "https://127.0.0.1:2380"]).await;
+        let peer_url = if has_address { old.peer_url() } else { "https://127.0.0.1:1".to_owned() };
+        let data_dir = site.restore("rebuilt", "3.6", &["--peer-url", &peer_url]).await;
 
         let pair = pkis[shown].server();
         old.flags().extend([

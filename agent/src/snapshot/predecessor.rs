@@ -5,6 +5,7 @@ use super::take::MemberSnapshot;
 use super::{Round, RoundError};
 use crate::etcd::certificates::Link;
 use crate::etcd::survey::client_config;
+use futures::future::join_all;
 use holdfast_api::client::{ClientConfig, Roster, probe};
 use holdfast_restore::control_plane::coverage::StoredNodes;
 use holdfast_restore::recover::leader::{self, Occupant, Occupied};
@@ -46,7 +47,13 @@ impl Round<'_> {
         taken: &MemberSnapshot,
     ) -> Option<String> {
         let members = Roster::ask(taken.client.any(), false).await.map(|it| it.members);
-        let mut own = Vec::from_iter(members.into_iter().flatten().flat_map(|it| it.client_urls));
+        let members = members.unwrap_or_default();
+        let is_replacement = members.iter().any(|new| {
+            facts.members.iter().any(|old| {
+                old.name == new.name || leader::share_an_address(&new.peer_urls, &old.peer_urls)
+            })
+        });
+        let mut own = Vec::from_iter(members.into_iter().flat_map(|it| it.client_urls));
         own.extend(self.config.etcd.endpoints.iter().cloned());
         let login = client_config(&self.config.etcd).ok()?;
         for Occupied { name, url, occupant } in
@@ -54,8 +61,10 @@ impl Round<'_> {
         {
             let is_predecessor = match occupant {
                 Occupant::Cluster(id) => id.is_none_or(|id| id == facts.etcd_cluster_id),
+                // Beside a recovered node, that may be a new installation which has yet to join.
+                // Beside a copy, it may be the old cluster after a change of its CA.
                 Occupant::Closed => {
-                    !is_new_installation(vault, &login, &taken.choice.endpoint, &url).await
+                    !is_replacement || !has_other_authority(vault, &login, &own, &url).await
                 }
             };
             if is_predecessor {
@@ -67,20 +76,25 @@ impl Round<'_> {
     }
 }
 
-/// Whether the server at `url`, which refuses this node's certificate, is a new installation that
-/// has yet to join. Two things must show that: a CA among the nodes' files in the vault has issued
-/// the certificate of this node's member at `own`, and none has issued that of the server.
-async fn is_new_installation(vault: &Vault, login: &ClientConfig, own: &str, url: &str) -> bool {
+/// Whether a CA among the nodes' files in the vault has issued the certificate of this cluster, which
+/// serves at `own`, and none of them has issued that of the server at `url`.
+async fn has_other_authority(
+    vault: &Vault,
+    login: &ClientConfig,
+    own: &[String],
+    url: &str,
+) -> bool {
     let Ok(stored) = StoredNodes::usable(vault.chain()).await else { return false };
     let files = stored.current.iter().flat_map(|node| &node.files);
     let authorities = Vec::from_iter(files.flat_map(|file| Link::of_pem(&file.content)));
-    let has_stored_issuer = async |url| {
+    let has_stored_issuer = async |url: &str| {
         let shown = timeout(login.connect_timeout, probe::certificates(login, url)).await;
         let chain = Vec::from_iter(shown.ok()?.ok()?.iter().filter_map(|der| Link::of_der(der)));
         let is_issued = |link| authorities.iter().any(|authority| authority.has_issued(link));
         (!chain.is_empty()).then(|| chain.iter().any(is_issued))
     };
-    has_stored_issuer(own).await == Some(true) && has_stored_issuer(url).await == Some(false)
+    let own = own.iter().filter(|own| own.starts_with("https:")).map(|own| has_stored_issuer(own));
+    join_all(own).await.contains(&Some(true)) && has_stored_issuer(url).await == Some(false)
 }
 
 /// The restore may have read a replica that lagged, and its machine's clock may have been wrong. So

@@ -53,6 +53,11 @@ pub async fn occupied(members: &[Recorded], own: &[String], tls: Option<&Tls>) -
     join_all(asked).await.into_iter().flatten().collect()
 }
 
+/// Whether two lists of URLs have a host and port in common.
+pub fn share_an_address(own: &[String], old: &[String]) -> bool {
+    own.iter().any(|own| old.iter().any(|old| host_and_port(own) == host_and_port(old)))
+}
+
 /// Any member of its cluster may answer there.
 fn reachable_urls(member: &Recorded, all: &[Recorded]) -> Vec<String> {
     let entry = |it: &Recorded| {
@@ -87,11 +92,9 @@ pub async fn second_cluster(
     members: &[Recorded],
     tls: Option<&Tls>,
 ) -> Option<Caveat> {
-    let shares = |own: &[String], old: &[String]| {
-        own.iter().any(|own| old.iter().any(|old| host_and_port(own) == host_and_port(old)))
-    };
-    let has_address = |old: &Recorded| shares(&new.peer_urls, &old.peer_urls);
-    let has_clients = |old: &Recorded| shares(&new.client_urls, &reachable_urls(old, members));
+    let has_address = |old: &Recorded| share_an_address(&new.peer_urls, &old.peer_urls);
+    let has_clients =
+        |old: &Recorded| share_an_address(&new.client_urls, &reachable_urls(old, members));
     members.iter().find(|old| old.name == new.name || has_address(old) || has_clients(old))?;
     let others = Vec::from_iter(members.iter().filter(|old| !has_address(old)).cloned());
     let found = occupied(&others, &new.client_urls, tls).await;
