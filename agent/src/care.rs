@@ -15,10 +15,10 @@ pub mod reclaim;
 pub(crate) use cluster::{Pressure, needed_room};
 pub use inspector::Inspector;
 
+use crate::env::WallClock;
 use crate::report::care::Kind;
 use diagnosis::Memory;
 use holdfast_vault::care::{Finding, Report};
-use holdfast_vault::clock::{Clock, SystemClock};
 use std::time::Duration;
 
 /// How long a single examination watches a disk that has been slow at some time.
@@ -28,14 +28,15 @@ const DISK_WATCH: Duration = Duration::from_secs(10);
 pub struct Doctor {
     /// Asks the members.
     pub inspector: Inspector,
+    clock: WallClock,
     memory: Memory,
     silence: Option<String>,
 }
 
 impl Doctor {
     /// Without a memory of the cluster.
-    pub fn new(inspector: Inspector) -> Doctor {
-        Doctor { inspector, memory: Memory::default(), silence: None }
+    pub fn new(inspector: Inspector, clock: WallClock) -> Doctor {
+        Doctor { inspector, clock, memory: Memory::default(), silence: None }
     }
 
     /// Goes on from an agent's report in the vault.
@@ -45,7 +46,7 @@ impl Doctor {
 
     /// The same for an agent. A daemon's own series of answers is too short to end what it adopts.
     pub(crate) fn adopt_as_agent(&mut self, stored: Report, is_daemon: bool) {
-        self.memory.adopt(stored, is_daemon.then(|| SystemClock.now_ms()));
+        self.memory.adopt(stored, is_daemon.then(|| self.clock.now_ms()));
     }
 
     pub(crate) fn has_adopted(&self) -> bool {
@@ -75,7 +76,7 @@ impl Doctor {
     /// Takes the result of the agent's own `reclaim`, which may have moved the leadership.
     pub(crate) fn note_reclaim(&mut self, failure: Option<(Pressure, String)>) {
         self.expect_election();
-        self.memory.note_reclaim(failure, SystemClock.now_ms());
+        self.memory.note_reclaim(failure, self.clock.now_ms());
     }
 
     /// The next change of the leader is no trouble.
@@ -88,7 +89,7 @@ impl Doctor {
         let cluster = self.inspector.inspect(hashes).await;
         self.silence = cluster.as_ref().err().map(|why| why.reason().to_owned());
         let certificates = self.inspector.certificates().await;
-        let now_ms = SystemClock.now_ms();
+        let now_ms = self.clock.now_ms();
         for certificate in certificates {
             match certificate.finding(now_ms) {
                 Some(found) => known.push(found),

@@ -7,6 +7,7 @@ pub(crate) use nodes::{RENEWAL_MS, Tenure};
 pub use owner::VaultOwner;
 
 use crate::config::Config;
+use crate::env::Env;
 use crate::etcd::failures::FailedMember;
 use crate::report::attempts::Attempts;
 use crate::report::health::Problem;
@@ -16,7 +17,6 @@ use crate::report::problems::{Alarm, Kind};
 use crate::report::shared::Shared;
 use crate::report::state::{AgentState, RunHistory, StateError};
 use crate::report::status::{self, Plan};
-use crate::vaults::ConnectKms;
 use holdfast_policies::health::{Check, Observation, Stamp, Subject};
 use holdfast_policies::schedule::Schedule;
 use jiff::Timestamp;
@@ -29,8 +29,8 @@ pub struct Context {
     pub config: Arc<Config>,
     /// This machine's name; the schedule's jitter depends on it.
     pub machine: Arc<str>,
-    /// Makes clients of KMS plugins.
-    pub connect: ConnectKms,
+    /// The world around the agent.
+    pub env: Env,
     /// The metrics.
     pub metrics: Metrics,
     /// The agent's state.
@@ -43,13 +43,13 @@ pub struct Context {
 
 impl Context {
     /// For a process that has not opened the vault yet.
-    pub fn new(config: Arc<Config>, machine: &str, connect: ConnectKms, state: AgentState) -> Self {
+    pub fn new(config: Arc<Config>, machine: &str, env: Env, state: AgentState) -> Self {
         let metrics = Metrics::new();
         metrics.restore(&state);
-        let shared = Arc::new(Shared::new(state, Timestamp::now()));
-        let vault = VaultOwner::new(config.clone(), connect.clone(), shared.clone());
+        let shared = Arc::new(Shared::new(state, env.clock.clone()));
+        let vault = VaultOwner::new(config.clone(), env.clone(), shared.clone());
         let receivers = Receivers::of(&config);
-        Context { config, machine: machine.into(), connect, metrics, shared, vault, receivers }
+        Context { config, machine: machine.into(), env, metrics, shared, vault, receivers }
     }
 
     /// The schedule of rounds on this machine.
@@ -86,8 +86,7 @@ impl Context {
         name: &str,
         problem: Option<String>,
     ) -> Option<String> {
-        let (subject, at) =
-            (Subject::Named(name.to_owned()), Stamp::time(Timestamp::now().as_millisecond()));
+        let (subject, at) = (Subject::Named(name.to_owned()), Stamp::time(self.env.clock.now_ms()));
         self.observe([match &problem {
             Some(text) => {
                 Observation { at, ..Observation::failed(check, subject, format!("alarm: {text}")) }
@@ -136,7 +135,7 @@ impl Context {
     /// # Errors
     /// [`StateError::Io`].
     pub(crate) fn save_state(&self, history: &RunHistory) -> Result<(), StateError> {
-        let (mut current, now) = (self.shared.lock(), Timestamp::now());
+        let (mut current, now) = (self.shared.lock(), self.env.clock.now());
         current.state.set_run_history(history);
         current.state.metrics = self.metrics.written();
         let problems = current.health().problems_and_warnings(&self.rounds(), now);
@@ -158,7 +157,7 @@ impl Context {
 
     /// For a standby: whether it names a receiver that the log's writer lacks.
     pub(crate) fn has_own_receivers(&self) -> bool {
-        let now_ms = Timestamp::now().as_millisecond();
+        let now_ms = self.env.clock.now_ms();
         self.receivers.has_own(&Audience::of(&self.shared.lock(), true, now_ms))
     }
 

@@ -6,6 +6,7 @@
 //! | part | what it does |
 //! |---|---|
 //! | [`stop`] | ends work on other threads |
+//! | [`env`] | the clock, randomness, stores and the KMS, as arguments |
 //! | [`config`] | reads agent.yaml |
 //! | [`etcd`] | asks the members: status, streams, hashes, leases |
 //! | [`vaults`] | opens the vault, reads back what was stored, finds damage |
@@ -26,6 +27,7 @@ pub mod care;
 pub mod config;
 pub mod context;
 pub mod daemon;
+pub mod env;
 pub mod etcd;
 pub mod failure;
 pub mod log;
@@ -37,3 +39,4 @@ pub mod vaults;
 
 pub use config::{Config, ConfigError};
 pub use daemon::run::{AgentError, Mode, Parts, RunEnd, run};
+pub use env::Env;

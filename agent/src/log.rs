@@ -50,8 +50,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::time::Instant;
 
 /// Why the log cannot be taken over.
 #[derive(Debug, thiserror::Error)]
@@ -118,7 +119,7 @@ pub(crate) async fn run(
         shared: shared.clone(),
         access: access.clone(),
         renewals: RefCell::default(),
-        pace: RefCell::new(pacing::Pace::new(std::time::Instant::now())),
+        pace: RefCell::new(pacing::Pace::new(Instant::now().into_std())),
         silent_epoch: Cell::default(),
         has_asked_for_vote: Cell::default(),
         bundled_epoch: RefCell::default(),

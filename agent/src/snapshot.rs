@@ -60,8 +60,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use take::Content;
+use tokio::time::Instant;
 
 /// The input of a round.
 pub struct Round<'a> {

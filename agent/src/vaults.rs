@@ -19,6 +19,7 @@ pub use repair::open_or_repair;
 
 use crate::config::credentials::Credentials;
 use crate::config::{Config, Sealing as ConfiguredSealing, Size, VaultConfig};
+use crate::env::{ConnectKms, Env};
 
 use holdfast_policies::document;
 use holdfast_vault::access::{AccessError, sha256};
@@ -37,8 +38,6 @@ use holdfast_vault::{Store, StoreError, StoreOptions};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
-
-pub use holdfast_restore::objects::keys::ConnectKms;
 
 /// Why the vault cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -245,6 +244,8 @@ pub struct VaultPlace {
     pub credentials: Credentials,
     /// 0 for the vault itself, from 1 for its replicas, which can have credentials of their own.
     pub store_number: usize,
+    /// Opens its store, and gives the vault its clock and randomness.
+    pub env: Env,
 }
 
 impl VaultPlace {
@@ -252,31 +253,32 @@ impl VaultPlace {
     ///
     /// # Errors
     /// The key files.
-    pub fn configured(config: &VaultConfig, connect: &ConnectKms) -> Result<VaultPlace, OpenError> {
-        VaultPlace::with_keys(config, &key_files(config), connect)
+    pub fn configured(config: &VaultConfig, env: &Env) -> Result<VaultPlace, OpenError> {
+        VaultPlace::with_keys(config, &key_files(config), env)
     }
 
     /// The same for a look at its store, before there are keys.
     ///
     /// # Errors
     /// The address is not valid.
-    pub fn keyless(config: &VaultConfig, connect: &ConnectKms) -> Result<VaultPlace, OpenError> {
+    pub fn keyless(config: &VaultConfig, env: &Env) -> Result<VaultPlace, OpenError> {
         let none = KeyFiles { sealing: Sealing::None, ..KeyFiles::default() };
-        VaultPlace::with_keys(config, &none, connect)
+        VaultPlace::with_keys(config, &none, env)
     }
 
     fn with_keys(
         config: &VaultConfig,
         keys: &KeyFiles,
-        connect: &ConnectKms,
+        env: &Env,
     ) -> Result<VaultPlace, OpenError> {
         Ok(VaultPlace {
             address: config.address()?,
-            providers: keys.providers(connect)?,
+            providers: keys.providers(&env.kms)?,
             cluster: config.cluster_id.clone(),
             upload_limit: config.upload_limit.map(Size::bytes),
             credentials: config.credentials.clone(),
             store_number: 0,
+            env: env.clone(),
         })
     }
 
@@ -309,7 +311,7 @@ impl VaultPlace {
         let options = StoreOptions { create, upload_bytes_per_second, ..StoreOptions::default() };
         let (credentials, number) = (self.credentials.clone(), self.store_number);
         let settings = move || credentials.environment().for_replica(number);
-        Store::following(&self.address, Box::new(settings), options)
+        (self.env.stores)(&self.address, Box::new(settings), options)
     }
 
     /// What a versioned bucket hides of a vault that does not open whole in `store`.
@@ -339,7 +341,9 @@ impl VaultPlace {
 
     /// The options for opening it.
     pub fn options(&self) -> VaultOptions {
-        let mut options = VaultOptions::new(self.providers.clone());
+        let (clock, entropy) = (self.env.clock.0.clone(), (self.env.entropy)());
+        let mut options =
+            VaultOptions { clock, entropy, ..VaultOptions::new(self.providers.clone()) };
         if let Some(text) = &self.cluster {
             match text.parse() {
                 Ok(id) => options.cluster = Some(id),
@@ -369,10 +373,10 @@ pub fn key_files(config: &VaultConfig) -> KeyFiles {
 /// See [`OpenError`].
 pub async fn open(
     config: &Config,
-    connect: &ConnectKms,
+    env: &Env,
     witness: Option<&Witness>,
 ) -> Result<Vault, OpenError> {
-    let place = VaultPlace::configured(&config.vault, connect)?;
+    let place = VaultPlace::configured(&config.vault, env)?;
     let options = VaultOptions {
         agent_policy: config.has_file().then(|| config.agent_policy()),
         inherited: config.inherited,
@@ -399,10 +403,10 @@ pub async fn open(
 /// See [`OpenError`].
 pub async fn begin_relief(
     config: &Config,
-    connect: &ConnectKms,
+    env: &Env,
     witness: Option<&Witness>,
 ) -> Result<Vault, OpenError> {
-    let place = VaultPlace::configured(&config.vault, connect)?;
+    let place = VaultPlace::configured(&config.vault, env)?;
     let options = VaultOptions { witness: None, ..with_witness(place.options(), witness)? };
     Ok(Vault::begin_relief(place.store(false)?, options).await?)
 }
@@ -413,11 +417,11 @@ pub async fn begin_relief(
 /// See [`OpenError`].
 pub(crate) async fn reliefs_since(
     config: &Config,
-    connect: &ConnectKms,
+    env: &Env,
     witness: Option<&Witness>,
     since_ms: i64,
 ) -> Result<Vec<ListedRelief>, OpenError> {
-    let place = VaultPlace::configured(&config.vault, connect)?;
+    let place = VaultPlace::configured(&config.vault, env)?;
     let options = with_witness(place.options(), witness)?;
     Ok(begun_since(&place.store(false)?, options.cluster, since_ms).await?)
 }
@@ -429,20 +433,20 @@ pub(crate) async fn reliefs_since(
 /// See [`OpenError`].
 pub(crate) async fn open_cluster(
     config: &Config,
-    connect: &ConnectKms,
+    env: &Env,
     which: (usize, ClusterId),
 ) -> Result<Vault, OpenError> {
-    let place = cluster_place(config, connect, which)?;
+    let place = cluster_place(config, env, which)?;
     place.open(place.options()).await
 }
 
 /// The place that [`open_cluster`] opens.
 pub(crate) fn cluster_place(
     config: &Config,
-    connect: &ConnectKms,
+    env: &Env,
     (store_number, cluster): (usize, ClusterId),
 ) -> Result<VaultPlace, OpenError> {
-    let mut place = VaultPlace::configured(&config.vault, connect)?;
+    let mut place = VaultPlace::configured(&config.vault, env)?;
     if let Some(index) = store_number.checked_sub(1) {
         place = place.replicas(&config.vault)?.swap_remove(index);
     }

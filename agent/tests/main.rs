@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that fails panics")]
 
 mod daemon;
+mod env;
 mod footprint;
 mod formats;
 mod hooks;

@@ -102,7 +102,7 @@ async fn served(address: SocketAddr, path: &str) -> String {
 fn worker(site: &Site, url: &str, drill: Arc<FakeDrill>) -> (Worker, Arc<Shared>) {
     let config = Arc::new(site.config(url, DRILL));
     let state = AgentState::load(&config.state_directory).unwrap();
-    let context = Context::new(config, "cp-1", parts().connect_kms, state);
+    let context = Context::new(config, "cp-1", parts().env, state);
     let shared = context.shared.clone();
     (Worker::new(context, drill, Arc::default()), shared)
 }
@@ -267,7 +267,11 @@ async fn a_failed_drill_is_forgotten_when_no_drill_is_configured() {
 async fn the_findings_of_a_check_survive_a_stopped_round() {
     let site = Site::new().await;
     let (fake, url) = Fake::start(database(), Fault::Stall).await;
-    let found = DamagedObject::new(ObjectId::from_bytes(&[7; 16]).unwrap(), "it is rotten");
+    let found = DamagedObject::new(
+        ObjectId::from_bytes(&[7; 16]).unwrap(),
+        "it is rotten",
+        Default::default(),
+    );
     std::fs::create_dir(site.path("state")).unwrap();
     holdfast_agent::report::notes::leave_note(&site.path("state"), std::slice::from_ref(&found))
         .unwrap();

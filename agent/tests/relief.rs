@@ -130,8 +130,7 @@ impl Place {
 
     fn worker(&self) -> (Worker, Context) {
         let state = AgentState::load(&self.site.path("state")).unwrap();
-        let context =
-            Context::new(Arc::new(self.config()), "cp-1", self.parts().connect_kms, state);
+        let context = Context::new(Arc::new(self.config()), "cp-1", self.parts().env, state);
         (Worker::new(context.clone(), self.parts().drill, Arc::default()), context)
     }
 

@@ -40,13 +40,13 @@ pub(crate) struct Backups {
 /// Opens the vault as the agent does, so a store that was rolled back is refused.
 pub(crate) async fn open_vault(settings: &Settings) -> anyhow::Result<Vault> {
     let witness = AgentState::load(&settings.agent.state_directory).unwrap_or_default().witness;
-    Ok(vaults::open(&settings.agent, &settings.connect_kms, witness.as_ref()).await?)
+    Ok(vaults::open(&settings.agent, &settings.env, witness.as_ref()).await?)
 }
 
 /// A vault without data may have been lost and created again. Then a replica has the backups.
 async fn used_replica(settings: &Settings) -> anyhow::Result<Option<String>> {
     let config = &settings.agent.vault;
-    let replicas = VaultPlace::configured(config, &settings.connect_kms)?.replicas(config)?;
+    let replicas = VaultPlace::configured(config, &settings.env)?.replicas(config)?;
     for replica in &replicas {
         let finding = match replica.open(replica.options()).await {
             Err(_) if replica.is_unused_folder() => {
@@ -184,7 +184,7 @@ impl Backups {
         newest: &DefaultState,
     ) -> anyhow::Result<Collected> {
         let (config, vault) = (&settings.agent, &self.vault);
-        let own = VaultPlace::configured(&config.vault, &settings.connect_kms)?;
+        let own = VaultPlace::configured(&config.vault, &settings.env)?;
         let replicas = own.replicas(&config.vault)?;
         let places = Places::new(&own, &replicas, REPLICA_TIMEOUT);
         let spooled = last_spooled_revision(&config.state_directory, vault);

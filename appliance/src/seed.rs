@@ -201,7 +201,7 @@ impl Build<'_> {
                     recovery_recipient: None,
                     ..own
                 };
-                let place = VaultPlace::configured(&config, &self.settings.connect_kms)?;
+                let place = VaultPlace::configured(&config, &self.settings.env)?;
                 place.open(place.options()).await?
             }
         };

@@ -5,7 +5,7 @@ use crate::server::Program;
 use crate::state::Roster;
 use anyhow::{Context, anyhow, ensure};
 use holdfast_agent::config::machine;
-use holdfast_agent::vaults::ConnectKms;
+use holdfast_agent::env::{ConnectKms, Env};
 use holdfast_core::bootstrap::MemberDirs;
 use holdfast_core::versions::{EtcdVersion, NEWEST_TAKEN_OVER};
 use holdfast_restore::grow::NewMember;
@@ -22,7 +22,7 @@ pub(crate) const MAX_MEMBERS: usize = 32;
 /// All that a member is started with.
 pub struct Settings {
     pub(crate) agent: holdfast_agent::Config,
-    pub(crate) connect_kms: ConnectKms,
+    pub(crate) env: Env,
     /// `None`: the server is the bundled one.
     pub(crate) program: Option<Program>,
     /// With a `program`, only what [`is_shared`] with it.
@@ -80,7 +80,7 @@ impl Settings {
             !has_url && !is_https(&urls) && !urls.iter().all(|url| is_loopback(url));
         Ok(Settings {
             agent,
-            connect_kms,
+            env: Env::system(connect_kms),
             program,
             server,
             flags,

@@ -91,8 +91,7 @@ pub(crate) async fn add_vault(context: &Context, view: &mut View) {
 
 /// One request tells a store that is away from one that is slow.
 async fn reach_store(settings: &Settings) -> anyhow::Result<()> {
-    let store =
-        VaultPlace::configured(&settings.agent.vault, &settings.connect_kms)?.store(false)?;
+    let store = VaultPlace::configured(&settings.agent.vault, &settings.env)?.store(false)?;
     let answer = timeout(STORE_TIMEOUT_AT_START, store.exists(ROOT_NAME)).await;
     answer.ok().context("the store gives no answer")??;
     Ok(())

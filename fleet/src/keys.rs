@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
+use holdfast_agent::env::ConnectKms;
+use holdfast_agent::vaults::KeyFiles;
 use holdfast_agent::vaults::sheet::Sheet;
-use holdfast_agent::vaults::{ConnectKms, KeyFiles};
 use holdfast_policies::outcome::{Kind, Outcome};
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::ChainError;

@@ -13,9 +13,10 @@ use anyhow::{Context, bail};
 use clap::Args;
 use holdfast_agent::config::credentials::Credentials;
 use holdfast_agent::config::{Config, ConfigError, VaultConfig};
+use holdfast_agent::env::{ConnectKms, Env};
 use holdfast_agent::report::notes;
 use holdfast_agent::vaults::sheet::Sheet;
-use holdfast_agent::vaults::{self, ConnectKms, KeyFiles};
+use holdfast_agent::vaults::{self, KeyFiles};
 use holdfast_policies::choice::Candidate;
 use holdfast_policies::moment::{Direction, Moment, MomentError};
 use holdfast_policies::outcome::{Answer, Caveat, Failure, Kind, Noted, Outcome};
@@ -272,6 +273,7 @@ impl KeyArguments {
             providers: files.providers(&connect())?,
             cluster: self.cluster.clone().or(configured),
             upload_limit: None,
+            env: env(),
             credentials: self.credentials.or(usual)?,
         };
         let (unasked, invalid_config) = match unasked {
@@ -315,6 +317,11 @@ pub(crate) fn given(url: &OsStr) -> anyhow::Result<Address> {
         true => address.context("HOLDFAST_FROM"),
         false => Ok(address?),
     }
+}
+
+/// This machine's clock, stores and KMS plugins.
+pub(crate) fn env() -> Env {
+    Env::system(connect())
 }
 
 /// Returns the function that connects to KMS plugins.

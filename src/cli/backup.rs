@@ -1,6 +1,6 @@
 //! `holdfast backup`: one run of the agent, with its configuration or with one made of flags.
 
-use super::access::{CredentialsArgument, DEFAULT_CONFIG, connect};
+use super::access::{CredentialsArgument, DEFAULT_CONFIG, env};
 use super::logging::{self, LogArguments};
 use super::target::{TargetArguments, path_in, user_state_directory};
 use super::{agent, creation, failure, place, runtime};
@@ -113,7 +113,7 @@ impl BackupArguments {
     async fn open(&self, config: &Config, outcome: &Outcome) -> anyhow::Result<Vault> {
         let address = config.vault.address()?;
         let lacks_vault = creation::lacks_vault(config).await;
-        let opened = vaults::open_or_repair(config, &connect(), None).await;
+        let opened = vaults::open_or_repair(config, &env(), None).await;
         if opened.is_err() && lacks_vault? {
             let text = format!("{address} has no vault; add --init to create one");
             ensure!(self.init, Failure::NoVault.because(text));
@@ -165,7 +165,7 @@ impl BackupArguments {
             creation::write_new(file, &creation::new_keys()?)?;
             outln!("Wrote a new key to {}", file.display());
         }
-        let place = VaultPlace::configured(&config.vault, &connect())?;
+        let place = VaultPlace::configured(&config.vault, &env())?;
         place.providers.check_wraps(place.providers.unsealed())?;
         let vault = creation::create(
             &place,

@@ -1,6 +1,6 @@
 //! Creates vaults, key files and configurations, and overwrites none.
 
-use super::access::connect;
+use super::access::env;
 use super::consent::{self, Consent};
 use super::place::{check_outside, check_unused};
 use anyhow::{Context, bail, ensure};
@@ -55,7 +55,7 @@ pub(super) async fn is_empty(place: &VaultPlace) -> anyhow::Result<bool> {
 
 /// Whether the configured address has no vault. It is an error if this machine remembers one.
 pub(super) async fn lacks_vault(config: &Config) -> anyhow::Result<bool> {
-    let place = VaultPlace::keyless(&config.vault, &connect())?;
+    let place = VaultPlace::keyless(&config.vault, &env())?;
     let is_new = is_empty(&place).await?;
     if is_new {
         check_unused(&place.address, Some(config))?;

@@ -33,7 +33,7 @@ pub(crate) struct DoctorArguments {
 
 pub(crate) fn run(arguments: &DoctorArguments, outcome: &Outcome) -> anyhow::Result<Document> {
     let Target { inspector, config, is_configured } = arguments.cluster.resolve()?;
-    let (mut doctor, runtime) = (Doctor::new(inspector), runtime()?);
+    let (mut doctor, runtime) = (Doctor::new(inspector, access::env().clock), runtime()?);
     let report = runtime.block_on(async {
         if let Some(config) = config.filter(|_| is_configured) {
             // Without the vault, more is not known.
@@ -53,7 +53,7 @@ pub(crate) fn run(arguments: &DoctorArguments, outcome: &Outcome) -> anyhow::Res
 
 /// Takes over what only the agents can know.
 async fn learn(doctor: &mut Doctor, config: &Config) -> anyhow::Result<()> {
-    let vault = vaults::open(config, &access::connect(), None).await?;
+    let vault = vaults::open(config, &access::env(), None).await?;
     doctor.inspector.learn_rooms(&agents::read(vault.access()).await?, now_ms());
     doctor.adopt(Report::of(&status::read(vault.access()).await?).unwrap_or_default());
     Ok(())

@@ -125,7 +125,7 @@ async fn recover(arguments: &RecoverArguments, outcome: &Outcome) -> anyhow::Res
     let source = arguments.source();
     let Config { state_directory: directory, vault, .. } = arguments.config.load()?;
     if let Some(time) = ahead_of_clock(arguments.time.as_ref()) {
-        let place = VaultPlace::configured(&vault, &super::access::connect())?;
+        let place = VaultPlace::configured(&vault, &super::access::env())?;
         refuse_future(Some(time), place.open(place.options()).await?.chain()).await?;
     }
     let before: Report = ask(&directory, &Request::Status).await?;

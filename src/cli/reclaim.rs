@@ -52,10 +52,10 @@ pub(crate) fn run(arguments: &ReclaimArguments, outcome: &Outcome) -> anyhow::Re
     runtime()?.block_on(async {
         let mut backup = None;
         if let Some(config) = &config {
-            let vault = vaults::open(config, &connect(), None).await;
+            let vault = vaults::open(config, &super::access::env(), None).await;
             let vault = vault.context("cannot take a backup first (--no-backup does without)")?;
             inspector.learn_rooms(&agents::read(vault.access()).await?, now_ms());
-            backup = Some(Backup::new(config, vault, round(config)).map_err(|why| anyhow!(why))?);
+            backup = Some(Backup::new(config, vault, round(config)));
         }
         let mut reclaim = Reclaim::new(inspector, spool, &|step| outln!("{step}"), outcome);
         let unchanged = |why: Error| {

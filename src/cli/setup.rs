@@ -182,7 +182,7 @@ impl SetupArguments {
             true => failure::reword(&error, |text| format!("{text}. {OTHER_LOGIN}")),
             false => error,
         })?;
-        let place = VaultPlace::configured(&config.vault, &connect())?;
+        let place = VaultPlace::configured(&config.vault, &super::access::env())?;
         let vault = match is_new {
             true => {
                 let name = creation::cluster_name(self.name.as_deref(), config)?;

@@ -51,3 +51,14 @@ fn a_command_has_one_outcome() {
     let applies = |source: &Source| is_in_commands(source) && source.name != "src/main.rs";
     none("a second outcome would lose its caveats", &lines_with(&["outcome::new("], applies));
 }
+
+#[test]
+fn the_agent_takes_the_time_from_its_env() {
+    // Commands run the first two, and the others deal with a real receiver or a real thread.
+    let edges = ["import.rs", "preflight.rs", "webhook.rs", "pacing.rs", "env.rs"];
+    let is_inside = |source: &Source| {
+        source.name.starts_with("agent/src/") && !edges.iter().any(|it| source.name.ends_with(it))
+    };
+    let clocks = ["systemclock", "timestamp::now", "std::time::instant", "duration, instant}"];
+    none("ask `Env::clock`, or tokio for an instant", &lines_with(&clocks, is_inside));
+}

@@ -28,7 +28,8 @@ use holdfast_restore::usage::Row;
 use holdfast_vault::care::ReclaimLock;
 use plan::{FULL, UNKNOWN_QUOTA};
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 use tokio::time::sleep;
 
 /// Why it has stopped.

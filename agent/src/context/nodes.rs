@@ -6,7 +6,6 @@ use holdfast_policies::duration::millis;
 use holdfast_vault::StoreError;
 use holdfast_vault::access::Access;
 use holdfast_vault::chain::{Chain, ChainError};
-use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::nodes::{self, Node, Nodes, Policy};
 
 /// How often a daemon writes its record while all nodes name its replicas.
@@ -28,7 +27,7 @@ pub(crate) enum Tenure {
 impl Context {
     /// Reads the present nodes. This agent's configuration takes the place of its record.
     pub(crate) async fn read_nodes(&self, access: &Access) -> Result<Nodes, StoreError> {
-        let read = nodes::read(access, SystemClock.now_ms()).await?;
+        let read = nodes::read(access, self.env.clock.now_ms()).await?;
         let mut current = self.shared.lock();
         let own = self.node(&current);
         if read.get(own.id).is_none_or(|stored| stored.settings != own.settings) {
@@ -73,7 +72,7 @@ impl Context {
             && current.nodes.read.as_ref().is_some_and(Nodes::disagree_on_replicas);
         let poll_ms = millis(self.config.timings.findings_poll);
         let renewal_ms = if is_sole_keeper { poll_ms } else { RENEWAL_MS };
-        node.contact_ms = SystemClock.now_ms();
+        node.contact_ms = self.env.clock.now_ms();
         node.lease_ms = match tenure {
             Tenure::Once => 0,
             Tenure::Running => 2 * renewal_ms + LEASE_MARGIN_MS,

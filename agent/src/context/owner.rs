@@ -10,8 +10,9 @@
 mod keys;
 
 use crate::config::Config;
+use crate::env::Env;
 use crate::report::shared::Shared;
-use crate::vaults::{self, ConnectKms, KeyFileDigest, OpenError, VaultPlace};
+use crate::vaults::{self, KeyFileDigest, OpenError, VaultPlace};
 use holdfast_vault::access::Access;
 use holdfast_vault::chain::Witness;
 use holdfast_vault::keys::Keyring;
@@ -26,7 +27,7 @@ const DATA_KEY_AGE_MS: i64 = 30 * 86_400_000;
 #[derive(Clone)]
 pub struct VaultOwner {
     config: Arc<Config>,
-    connect: ConnectKms,
+    env: Env,
     shared: Arc<Shared>,
     held: Arc<Mutex<Held>>,
     commits: watch::Sender<u64>,
@@ -56,9 +57,9 @@ impl Opening {
 }
 
 impl VaultOwner {
-    pub(super) fn new(config: Arc<Config>, connect: ConnectKms, shared: Arc<Shared>) -> VaultOwner {
+    pub(super) fn new(config: Arc<Config>, env: Env, shared: Arc<Shared>) -> VaultOwner {
         let (held, commits, store) = Default::default();
-        VaultOwner { config, connect, shared, held, commits, store }
+        VaultOwner { config, env, shared, held, commits, store }
     }
 
     /// The same owner for a thread with a runtime of its own. A connection works only while the
@@ -106,7 +107,7 @@ impl VaultOwner {
 
     /// Opens the vault from the store and the key files alone, as a restore would.
     pub(crate) async fn open_cold(&self) -> Result<Vault, OpenError> {
-        vaults::open_or_repair(&self.config, &self.connect, self.witness().as_ref()).await
+        vaults::open_or_repair(&self.config, &self.env, self.witness().as_ref()).await
     }
 
     /// The newest commit that this agent has seen, also before a restart.
@@ -206,7 +207,7 @@ impl VaultOwner {
         if let Some(store) = self.store.get() {
             return Ok(store);
         }
-        let store = VaultPlace::keyless(&self.config.vault, &self.connect)?.store(false)?;
+        let store = VaultPlace::keyless(&self.config.vault, &self.env)?.store(false)?;
         Ok(self.store.get_or_init(|| store))
     }
 

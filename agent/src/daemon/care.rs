@@ -12,17 +12,21 @@ use crate::context::Context;
 use crate::log::{LogLink, Role};
 use crate::report::care::Kind;
 use crate::report::hooks;
+use crate::stores::findings;
 use holdfast_restore::point::Points;
 use holdfast_restore::usage::{Row, Tally, Usage};
 use holdfast_vault::care::{Finding, Report, Severity};
-use holdfast_vault::clock::{Clock, SystemClock};
 use std::cmp::Reverse;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 use tokio::time::{sleep, timeout};
 
 /// How long the rows of `top` may delay a notification, and the log may delay them.
 const TOP_TIMEOUT: Duration = Duration::from_secs(20);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a standby that takes over reads the vault before it examines etcd.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Examiner<'a> {
     context: &'a Context,
@@ -57,6 +61,7 @@ async fn examine(context: &Context, link: &LogLink, care: &CareConfig, reclaimin
         sleep(Duration::from_millis(200)).await;
     }
     let (mut examiner, mut due) = (Examiner::new(context, care), Instant::now());
+    let mut was_left_to_writer = false;
     loop {
         let is_due = due <= Instant::now();
         if is_due {
@@ -65,6 +70,7 @@ async fn examine(context: &Context, link: &LogLink, care: &CareConfig, reclaimin
         }
         // Only the agent that has told its hooks of a finding can tell them of its end.
         if is_left_to_writer(context, link) && !hooks::has_open_care(&context.shared) {
+            was_left_to_writer = true;
             if context.shared.lock().care.take().is_some() {
                 examiner = Examiner::new(context, care);
             }
@@ -77,6 +83,10 @@ async fn examine(context: &Context, link: &LogLink, care: &CareConfig, reclaimin
             || context.shared.lock().care.is_none()
             || examiner.doctor.inspector.has_news().await
         {
+            if std::mem::take(&mut was_left_to_writer) {
+                // The hooks must not hear again what the last writer has told them.
+                let _ = timeout(HANDOVER_TIMEOUT, findings::look(context)).await;
+            }
             if reclaiming.is_running.get() {
                 examiner.doctor.expect_election();
             }
@@ -101,7 +111,11 @@ impl<'a> Examiner<'a> {
     fn new(context: &'a Context, care: &CareConfig) -> Examiner<'a> {
         let inspector =
             Inspector::new(context.config.etcd.clone(), care.clone(), Some(&context.config));
-        Examiner { context, doctor: Doctor::new(inspector), top: Default::default() }
+        Examiner {
+            context,
+            doctor: Doctor::new(inspector, context.env.clock.clone()),
+            top: Default::default(),
+        }
     }
 
     /// A new figure is stored only while the room is scarce. Without one, the old one is withdrawn.
@@ -134,7 +148,7 @@ impl<'a> Examiner<'a> {
             }
             // Its own figure in the vault is older than the one that it measures.
             let others = evidence.records.iter().filter(|one| one.agent != current.state.agent_id);
-            self.doctor.inspector.learn_rooms(others, SystemClock.now_ms());
+            self.doctor.inspector.learn_rooms(others, self.context.env.clock.now_ms());
             known.extend(current.not_compared.as_ref().map(|reason| {
                 let text = format!("whether the last backup has the majority's data: {reason}");
                 Kind::Divergence.finding("backup", Severity::Unknown, &text)

@@ -10,9 +10,9 @@ use super::reload::{self, Reload};
 use super::socket::{self, Answer, AskError, ENDING, Request};
 use crate::config::{Config, sandbox};
 use crate::context::Context;
+use crate::env::ConnectKms;
 use crate::report::hooks::{self, HookTest};
 use crate::report::state::AgentState;
-use crate::vaults::ConnectKms;
 use holdfast_vault::access::sha256;
 use holdfast_vault::format::hex;
 use holdfast_vault::store::doctor::Verdict;
@@ -190,7 +190,7 @@ impl CheckRequest {
         match reload::read_again(&context.config, source) {
             Ok(config) => {
                 let runner = Runner::Agent { unit: sandbox::unit() };
-                Answer::Checked(self.check.run_here(&config, &context.connect, runner).await)
+                Answer::Checked(self.check.run_here(&config, &context.env.kms, runner).await)
             }
             Err(reason) => Answer::Failed(sandbox::explain(reason)),
         }

@@ -1,7 +1,7 @@
 //! The interface for drills, and the implementation that restores into a sandbox.
 
 use crate::config::DrillConfig;
-use crate::vaults::ConnectKms;
+use crate::env::ConnectKms;
 use holdfast_policies::outcome::{Kind, Noted, Outcome};
 use holdfast_restore::drill::{DrillReport, DrillRequest, KubernetesOptions, drill};
 use holdfast_restore::select::Selected;

@@ -31,10 +31,11 @@ use jiff::{SignedDuration, Timestamp};
 use sd_notify::NotifyState;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 /// The longest wait in the loop, so that a clock that jumps is noticed.
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
@@ -126,7 +127,7 @@ impl Daemon {
         lock: StateGuard,
     ) -> Daemon {
         let hooks = HookNotifier::start(&context.config, &context.shared);
-        let last_run_ms = Arc::new(AtomicI64::new(Timestamp::now().as_millisecond()));
+        let last_run_ms = Arc::new(AtomicI64::new(context.env.clock.now_ms()));
         let daemon = Daemon {
             context,
             drill,
@@ -148,7 +149,7 @@ impl Daemon {
             is_stopping: false,
         };
         // Set before the first request for the metrics page.
-        daemon.set_next_run(daemon.cycle.next_round(Timestamp::now()));
+        daemon.set_next_run(daemon.cycle.next_round(daemon.context.env.clock.now()));
         daemon
     }
 
@@ -177,7 +178,7 @@ impl Daemon {
         let watchdog = sd_notify::watchdog_enabled().map(|limit| limit / 3);
         let mut event = Event::Wake;
         loop {
-            let now = Timestamp::now();
+            let now = self.context.env.clock.now();
             self.last_run_ms.store(now.as_millisecond(), Ordering::Relaxed);
             if event == Event::Terminate && self.is_stopping {
                 tracing::info!(running = ?self.cycle.running(), "Received a signal to stop.");
@@ -198,7 +199,7 @@ impl Daemon {
         self.context.shared.lock().is_stopping = true;
         let had_care = self.context.shared.lock().withdraw_care(was_active);
         if had_care && !was_active && !self.link.is_outsider() {
-            let plan = Plan { is_standby: true, ..self.plan(Timestamp::now()) };
+            let plan = Plan { is_standby: true, ..self.plan(self.context.env.clock.now()) };
             self.write_last_status(plan).await;
         }
         background.stop().await;
@@ -206,7 +207,11 @@ impl Daemon {
         if was_active {
             // With the last log object, so that its loss would show.
             self.log_end = None;
-            let plan = Plan { has_stopped: true, is_standby: false, ..self.plan(Timestamp::now()) };
+            let plan = Plan {
+                has_stopped: true,
+                is_standby: false,
+                ..self.plan(self.context.env.clock.now())
+            };
             self.write_last_status(plan).await;
         }
         if let Some(serving) = serving {
@@ -380,7 +385,7 @@ impl Daemon {
 
     /// The time to the next moment that `cycle.rs` named, within limits.
     fn pause(&self) -> Duration {
-        let until = self.until.map(|until| until.duration_since(Timestamp::now()));
+        let until = self.until.map(|until| until.duration_since(self.context.env.clock.now()));
         let until =
             until.map_or(LONGEST_WAIT, |wait| Duration::try_from(wait).unwrap_or(Duration::ZERO));
         until.clamp(Duration::from_millis(5), LONGEST_WAIT)
@@ -558,7 +563,7 @@ pub struct AgentPages {
 
 impl Pages for AgentPages {
     fn metrics(&self) -> Result<String, String> {
-        let now = Timestamp::now();
+        let now = self.shared.clock.now();
         let current = self.shared.lock();
         let waiting = Timestamp::from_millisecond(current.state.waiting_since_ms);
         let waiting = waiting.ok().filter(|since| *since > Timestamp::UNIX_EPOCH);
@@ -577,12 +582,12 @@ impl Pages for AgentPages {
     }
 
     fn health(&self) -> (bool, String) {
-        let report = self.shared.lock().health().evaluate(&self.rounds, Timestamp::now());
+        let report = self.shared.lock().health().evaluate(&self.rounds, self.shared.clock.now());
         (report.ok, report.page())
     }
 
     fn alive(&self) -> bool {
-        let age = Timestamp::now().as_millisecond() - self.last_run_ms.load(Ordering::Relaxed);
+        let age = self.shared.clock.now_ms() - self.last_run_ms.load(Ordering::Relaxed);
         age < STUCK_MS
     }
 }

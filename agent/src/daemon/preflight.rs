@@ -5,11 +5,12 @@
 //! over a network. The disk is checked with the rights of the process that runs the checks.
 
 use crate::config::{Config, HooksConfig, Sealing};
+use crate::env::{ConnectKms, Env};
 use crate::etcd::survey;
 use crate::etcd::v2::{self, V2Keys};
 use crate::report::state::AgentState;
 use crate::vaults::manual_prune::with_configuration;
-use crate::vaults::{self, ConnectKms, VaultPlace};
+use crate::vaults::{self, VaultPlace};
 use futures::future::join_all;
 use holdfast_api::client::Member;
 use holdfast_kube::encryption::{Key, keys_in};
@@ -420,7 +421,7 @@ fn existing(path: &Path) -> &Path {
 
 /// Checks that the store supports what a backup needs, and that the keys open the vault.
 async fn store(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Finding> {
-    let place = match VaultPlace::configured(&config.vault, connect) {
+    let place = match VaultPlace::configured(&config.vault, &Env::system(connect.clone())) {
         Ok(place) => place,
         Err(error) => return vec![Finding::fail("vault", error, "correct the key files first")],
     };

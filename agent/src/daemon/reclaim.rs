@@ -10,10 +10,10 @@ use crate::etcd::survey;
 use crate::log::{LogLink, Role, copy};
 use holdfast_policies::outcome::{Caveat, Kind, Outcome};
 use holdfast_vault::agents;
-use jiff::Timestamp;
 use std::cell::{Cell, RefCell};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// The least time between two runs that disturb the members while etcd accepts writes.
 const HOURLY: Duration = Duration::from_secs(3600);
@@ -62,10 +62,10 @@ impl LastRun {
 pub(super) async fn serve(context: &Context, link: &LogLink, care: &CareConfig, own: &ReclaimLink) {
     let (config, mut seen) = (&context.config, own.seen.subscribe());
     let schedule = care.reclaim.as_ref().map(|line| line.schedule(&config.schedule.time_zone));
-    let (mut looked, mut last) = (Timestamp::now(), None::<LastRun>);
+    let (mut looked, mut last) = (context.env.clock.now(), None::<LastRun>);
     while seen.changed().await.is_ok() {
         let now @ (pressure, _) = *seen.borrow_and_update();
-        let before = std::mem::replace(&mut looked, Timestamp::now());
+        let before = std::mem::replace(&mut looked, context.env.clock.now());
         let tick = schedule.as_ref().and_then(|schedule| schedule.next_after(before));
         if let Some(last) = last.as_mut().filter(|last| pressure < last.seen.0) {
             last.pause = Duration::ZERO;
@@ -130,7 +130,7 @@ async fn run(
         return Err(copy::MAY_BE_COPY.into());
     }
     let mut inspector = Inspector::new(config.etcd.clone(), care.clone(), Some(config));
-    inspector.learn_rooms(&agents::read(vault.access()).await?, Timestamp::now().as_millisecond());
+    inspector.learn_rooms(&agents::read(vault.access()).await?, context.env.clock.now_ms());
     let say = |step: String| tracing::info!(step, "Reclaiming space.");
     let outcome = Outcome::new(false);
     let mut reclaim = Reclaim::new(inspector, config.spool_directory().to_owned(), &say, &outcome);
@@ -150,7 +150,7 @@ async fn run(
             _ => Err("the agent took no backup".into()),
         }
     };
-    let result = reclaim.run(&plan, Some(Backup::new(config, vault, round)?), &permit).await;
+    let result = reclaim.run(&plan, Some(Backup::new(config, vault, round)), &permit).await;
     has_begun.set(reclaim.has_begun());
     outcome.show().iter().for_each(|caveat| say(caveat.line()));
     result

@@ -89,7 +89,7 @@ async fn check(context: &Context, reload: &dyn Reload) -> Result<Config, String>
         return Err(members.first().map(text).unwrap_or_default());
     }
     let witness = context.vault.witness();
-    let opening = vaults::open(&new, &context.connect, witness.as_ref());
+    let opening = vaults::open(&new, &context.env, witness.as_ref());
     let opened = tokio::time::timeout(STORE_LIMIT, opening).await;
     opened.map_err(|_| "the vault does not answer")?.map_err(|error| error.to_string())?;
     Ok(new)

@@ -8,6 +8,7 @@ use crate::daemon::drill::{Drill, SandboxDrill};
 use crate::daemon::main_loop::{Daemon, Signals};
 use crate::daemon::reload::{self, Accepted, Reload};
 use crate::daemon::socket::{self, Answer, AskError, Request};
+use crate::env::{ConnectKms, Env};
 use crate::etcd::survey;
 use crate::report::hooks;
 use crate::report::http::{self, ListenError};
@@ -17,10 +18,9 @@ use crate::report::state::{AgentState, Lock, RunHistory, StateError};
 use crate::report::status::Plan;
 use crate::snapshot::RoundReport;
 use crate::stores::{files, findings, locks, replica};
-use crate::vaults::{self, ConnectKms};
+use crate::vaults;
 use holdfast_policies::health;
 use holdfast_policies::outcome::Failure;
-use jiff::Timestamp;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -47,8 +47,8 @@ pub enum Mode {
 /// Parts that the caller provides.
 #[derive(Clone)]
 pub struct Parts {
-    /// Makes the client of a KMS plugin.
-    pub connect_kms: ConnectKms,
+    /// The world around the agent.
+    pub env: Env,
     /// Runs drills.
     pub drill: Arc<dyn Drill>,
     /// Gives the daemon its configuration again; `None`: it cannot be reloaded.
@@ -56,9 +56,10 @@ pub struct Parts {
 }
 
 impl Parts {
-    /// With drills of the restore library.
+    /// On this machine, with drills of the restore library.
     pub fn new(connect_kms: ConnectKms) -> Parts {
-        Parts { drill: Arc::new(SandboxDrill(connect_kms.clone())), connect_kms, reload: None }
+        let drill = Arc::new(SandboxDrill(connect_kms.clone()));
+        Parts { env: Env::system(connect_kms), drill, reload: None }
     }
 }
 
@@ -174,7 +175,7 @@ struct Started {
 impl Started {
     async fn with(config: &Config, parts: &Parts, lock: &Arc<Lock>) -> Result<Started, AgentError> {
         let (context, guard, state) =
-            prepare((config.clone(), Mode::Daemon), lock.clone(), parts.connect_kms.clone())?;
+            prepare((config.clone(), Mode::Daemon), lock.clone(), parts.env.clone())?;
         context.resume_problems();
         let cycle = Cycle::new(Settings::of(config, &context.machine), state.run_history());
         let daemon = Daemon::new(context, parts.drill.clone(), parts.reload.clone(), cycle, guard);
@@ -277,7 +278,7 @@ async fn run_once(
         }
         taken => taken?,
     };
-    let (context, _guard, state) = prepare((config, Mode::Once), lock.into(), parts.connect_kms)?;
+    let (context, _guard, state) = prepare((config, Mode::Once), lock.into(), parts.env)?;
     let mut worker = Worker::for_one_round(context.clone(), parts.drill);
     worker.request = Some(request);
     let outcome =
@@ -290,7 +291,7 @@ async fn run_once(
         }
     }
     if !matches!(outcome, Err(AgentError::Interrupted(_))) {
-        let status = context.hook_status(false, Timestamp::now());
+        let status = context.hook_status(false, context.env.clock.now());
         let (config, shared) = (&context.config, &context.shared);
         // A daemon that should write the log is still missed.
         let has_log =
@@ -341,13 +342,13 @@ async fn one_round(
     mut history: RunHistory,
     terminate: &mut mpsc::Receiver<()>,
 ) -> Result<RunEnd, AgentError> {
-    let started = Timestamp::now();
+    let started = context.env.clock.now();
 
     let done = tokio::select! {
         done = worker.run(Job::Round) => done,
         Some(()) = terminate.recv() => return Err(AgentError::Interrupted(Job::Round)),
     };
-    history.last_attempt = Some(Timestamp::now());
+    history.last_attempt = Some(context.env.clock.now());
     match done.ending {
         Ending::Done | Ending::RecoveryKeyOnly => {
             (history.last_round, history.failures) = (Some(started), 0);
@@ -410,7 +411,7 @@ async fn tend_stores(context: &Context, worker: &Worker, has_time: bool) -> Vec<
         super::care::examine_once(context).await;
     }
     let current = context.shared.lock();
-    let verdict = current.health().verdict(&context.rounds(), Timestamp::now());
+    let verdict = current.health().verdict(&context.rounds(), context.env.clock.now());
     let learned = verdict.problems.iter().filter(|found| current.state.learned.contains(found));
     [files, copies, locks, learned.map(ToString::to_string).collect()].concat()
 }
@@ -419,7 +420,7 @@ async fn tend_stores(context: &Context, worker: &Worker, has_time: bool) -> Vec<
 fn prepare(
     (mut config, mode): (Config, Mode),
     lock: Arc<Lock>,
-    connect: ConnectKms,
+    env: Env,
 ) -> Result<(Context, StateGuard, AgentState), StateError> {
     for text in vaults::key_files(&config.vault).exposures() {
         tracing::warn!("The key file is not private: {text}.");
@@ -446,13 +447,13 @@ fn prepare(
     // This run checks the stores and the files that are configured by now.
     state.observed.retain(|seen| seen.outcome == health::Outcome::Passed);
     hooks::forget_changed(&mut state, config.hooks.as_ref());
-    let now = Timestamp::now();
+    let now = env.clock.now();
     match state.last_round_ms {
         0 if state.waiting_since_ms == 0 => state.waiting_since_ms = now.as_millisecond(),
         0 => {}
         _ => state.waiting_since_ms = 0,
     }
-    let context = Context::new(Arc::new(config), &machine::name(), connect, state.clone());
+    let context = Context::new(Arc::new(config), &machine::name(), env, state.clone());
     context.metrics.read_certificates(&context.config.etcd);
     let guard = StateGuard::new(context.shared.clone(), lock);
     Ok((context, guard, state))

@@ -13,12 +13,12 @@
 //! - A stream that is cut, stalls, fails or does not match its digest gives no spool, and each case
 //!   has its own error.
 
+use crate::env::WallClock;
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use holdfast_api::etcdserverpb::SnapshotResponse;
 use holdfast_restore::spool::{Spool, SpoolError, SpoolWriter};
-use holdfast_vault::clock::{Clock, SystemClock};
 use std::pin::pin;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -52,14 +52,9 @@ pub struct Received {
     pub storage_version: String,
     /// From the request to the last byte.
     pub elapsed: Duration,
-    /// See [`answer_time`].
+    /// When the member's first message came, in milliseconds since 1970. Until then, later writes
+    /// can become part of the snapshot.
     pub answered_ms: i64,
-}
-
-/// The time of a snapshot, in milliseconds since 1970; it is fixed by the first access. That must
-/// follow the member's first message: until then, later writes can become part of the snapshot.
-pub(crate) fn answer_time() -> LazyLock<i64> {
-    LazyLock::new(|| SystemClock.now_ms())
 }
 
 /// Why a stream gave no snapshot.
@@ -133,8 +128,9 @@ pub async fn receive(
     stream: impl Stream<Item = Result<SnapshotResponse, Status>>,
     spool: SpoolWriter,
     deadlines: Deadlines,
+    clock: &WallClock,
 ) -> Result<Received, SourceError> {
-    let (started, answered_ms) = (Instant::now(), answer_time());
+    let (started, answered_ms) = (Instant::now(), LazyLock::new(|| clock.now_ms()));
     let stream = stream.inspect(|_| _ = *answered_ms);
     let (blobs, queue) = mpsc::channel(BLOBS_IN_FLIGHT);
     let writer = tokio::task::spawn_blocking(move || Assembly::new(spool).take_all(queue));

@@ -13,10 +13,11 @@ use holdfast_api::etcdserverpb::{
 };
 use holdfast_ctl::rolling::is_no_space;
 use holdfast_vault::format::ClusterId;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use tokio::time::timeout;
 
 const TTL_SECONDS: i64 = 4;

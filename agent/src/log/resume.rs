@@ -62,7 +62,7 @@ async fn catch_up(
     spool: &LogSpool,
     (epoch, last): Place,
 ) -> Result<Vault, Box<dyn Error>> {
-    let opening = vaults::open_cluster(&context.config, &context.connect, which);
+    let opening = vaults::open_cluster(&context.config, &context.env, which);
     let vault = tokio::time::timeout(REPLICA_TIMEOUT, opening).await??;
     let head = vault.head();
     let lineage = head.lineage.as_ref().map(|lineage| &lineage.lineage_id);

@@ -16,13 +16,13 @@ use holdfast_api::client::{Client, ClientError};
 use holdfast_api::etcdserverpb::StatusRequest;
 use holdfast_restore::text;
 use holdfast_vault::chain::ChainError;
-use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::format::hex;
 use holdfast_vault::log::{Log, Place};
 use holdfast_vault::proto::{Lineage, LogEpoch};
 use holdfast_vault::{Vault, status};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::time::Instant;
 
 /// A writer without the lease asks for it within this time.
 const GRANT_DELAY: Duration = Duration::from_secs(3);
@@ -118,7 +118,7 @@ pub(crate) async fn evidence_against_successor(
         (Rule::Begin | Rule::Confirm, _) | (Rule::UnlessAdvancing, None) => return Ok(None),
         (Rule::UnlessRecent, None) => {
             let taken_ms = vault.chain().catalogue().latest().map_or(0, |latest| latest.taken_ms);
-            let is_recent = keeps_schedule(taken_ms, &context.rounds(), jiff::Timestamp::now());
+            let is_recent = keeps_schedule(taken_ms, &context.rounds(), context.env.clock.now());
             return Ok(
                 is_recent.then(|| format!("a snapshot was taken at {}", text::time(taken_ms)))
             );
@@ -239,7 +239,7 @@ async fn watch(
     // The store's clock is the second witness, since that of either agent may be wrong.
     let by_store = store_times(vault, (epoch.epoch, number), last_ms);
     let by_store = tokio::time::timeout(CLOCK_TIMEOUT, by_store).await.ok().flatten();
-    let now_ms = SystemClock.now_ms();
+    let now_ms = vault.access().clock().now_ms();
     let (stored_ms, store_ms) = by_store.unwrap_or((last_ms, now_ms));
     let silence_ms = now_ms.saturating_sub(last_ms).min(store_ms.saturating_sub(stored_ms));
     let silence = Duration::from_millis(silence_ms.try_into().unwrap_or(0));

@@ -19,7 +19,8 @@ use holdfast_vault::chain::ChainError;
 use holdfast_vault::log::{self, NewEpoch};
 use holdfast_vault::proto::{LogObject, LogPosition};
 use holdfast_vault::{Vault, agents};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// How long a stop waits for the watch to reach etcd's last revision.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);

@@ -14,6 +14,7 @@ use super::pacing::{self, without_pauses};
 use super::recorder::Recorder;
 use super::source::Source;
 use super::term::End;
+use crate::env::WallClock;
 use crate::etcd::continuity::{Continuity, compact_revision};
 use crate::etcd::leases::{self, KnownLeases};
 use crate::etcd::survey::{ConnectError, connect_with_limit};
@@ -26,7 +27,6 @@ use holdfast_api::etcdserverpb::{
     RangeRequest, ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use holdfast_vault::chain::ChainError;
-use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::proto::LeaseList;
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -181,7 +181,8 @@ impl Recorder<'_> {
         let mut differing = pin!(log.until_differing(&client, member, header.member_id));
         let has_fragments = self.through() < fragments_through;
         let (mut session, mut responses) = self.begin(member, has_fragments).await?;
-        let mut marks = pin!(marks(member, every, self.object.compact_revision));
+        let clock = &log.context.env.clock;
+        let mut marks = pin!(marks(member, clock, every, self.object.compact_revision));
         let known = self.leases.clone();
         let mut lists = pin!(lease_lists(member, &known, every));
         let (mut wanted, mut due, mut last) = (log.link.wanted.subscribe(), None::<Mark>, None);
@@ -342,7 +343,7 @@ impl Recorder<'_> {
             return Err(Interruption::Closed(response.cancel_reason));
         }
 
-        let now_ms = SystemClock.now_ms();
+        let now_ms = self.log.context.env.clock.now_ms();
         let revisions = session.assembler.add(response.events, response.fragment)?;
         // The agent was paused, or has waited for its spool.
         if let Some(last) = revisions.last()
@@ -384,6 +385,7 @@ fn is_too_large(status: &tonic::Status) -> bool {
 /// `compacted`: the compaction revision so far.
 fn marks(
     member: &Member,
+    clock: &WallClock,
     every: Duration,
     compacted: i64,
 ) -> impl Stream<Item = Result<Mark, ClientError>> {
@@ -391,7 +393,7 @@ fn marks(
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     stream::try_unfold((ticks, compacted), move |(mut ticks, compacted)| async move {
         ticks.tick().await;
-        let (time_ms, asked) = (SystemClock.now_ms(), Instant::now());
+        let (time_ms, asked) = (clock.now_ms(), Instant::now());
         let ResponseHeader { revision, raft_term, .. } =
             without_pauses(member.linearizable_header()).await?;
         let compact_revision =

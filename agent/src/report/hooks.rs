@@ -27,6 +27,7 @@ use super::health::Problem;
 use super::problems::Kind;
 use super::shared::Shared;
 use crate::config::{Config, Format, HooksConfig, Receiver, sandbox};
+use crate::env::WallClock;
 use crate::report::state::{AgentState, Lock, StateError};
 use command::CommandHook;
 use holdfast_vault::access::sha256;
@@ -36,10 +37,11 @@ use message::event;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use webhook::Webhook;
 
 /// Attempts to report one change. Together they take most of an hour.
@@ -149,7 +151,12 @@ impl HookNotifier {
         let mut tasks = Vec::from_iter(Hook::all(hooks).into_iter().flat_map(both));
         for hook in Hook::all(hooks).into_iter().filter(|_| hooks.deletions.is_some()) {
             let deletions = shared.deletions.0.subscribe();
-            tasks.push(tokio::spawn(report_deletions(hook, deletions, updates.clone())));
+            tasks.push(tokio::spawn(report_deletions(
+                hook,
+                deletions,
+                updates.clone(),
+                shared.clock.clone(),
+            )));
         }
         Some(HookNotifier { status, care, tasks })
     }
@@ -207,6 +214,7 @@ async fn report_deletions(
     hook: Hook,
     mut deletions: broadcast::Receiver<String>,
     updates: watch::Receiver<Update>,
+    clock: WallClock,
 ) {
     let (together, named) = DELETIONS_TOGETHER;
     loop {
@@ -223,12 +231,12 @@ async fn report_deletions(
                 Ok(Err(RecvError::Closed)) => return,
                 Err(_) => break,
             }
-            end.get_or_insert_with(|| tokio::time::Instant::now() + together);
+            end.get_or_insert_with(|| Instant::now() + together);
         }
         texts.extend((more > 0).then(|| format!("and {more} more")));
         let status =
             updates.borrow().as_ref().map(|(status, _)| status.clone()).unwrap_or_default();
-        let (text, now) = (texts.join("; "), jiff::Timestamp::now());
+        let (text, now) = (texts.join("; "), clock.now());
         deliver(&hook, &Message::of_event(Event::Deletion, &text, &status, now)).await;
     }
 }
@@ -255,7 +263,7 @@ pub async fn report_restore(config: &Config, text: &str, time: jiff::Timestamp) 
 pub(crate) fn report_event(config: &Config, shared: &Shared, event: Event, text: &str) {
     let mut current = shared.lock();
     let status = HookStatus::of(&current.state, Vec::new(), config);
-    let message = Message::of_event(event, text, &status, jiff::Timestamp::now());
+    let message = Message::of_event(event, text, &status, shared.clock.now());
     current.notices.retain(|task| !task.is_finished());
     for hook in config.hooks.as_ref().map(Hook::all).unwrap_or_default() {
         let message = message.clone();
@@ -272,7 +280,7 @@ pub async fn report_alarm(config: &Config, text: String) -> Result<(), StateErro
     let state = AgentState::load(&config.state_directory)?;
     let problem = Problem { kind: Kind::Other, text, agent: state.agent_id };
     let status = HookStatus::of(&state, vec![problem], config);
-    notify_once(config, &Shared::new(state, jiff::Timestamp::now()), &status).await;
+    notify_once(config, &Shared::new(state, WallClock::default()), &status).await;
     Ok(())
 }
 
@@ -345,7 +353,7 @@ async fn notify(hook: &Hook, config: &Config, shared: &Shared, status: &HookStat
         event(&notified, status)
     };
     if let Some(event) = due {
-        let message = Message::of_status(event, status, jiff::Timestamp::now());
+        let message = Message::of_status(event, status, shared.clock.now());
         if format.has_alerts() {
             // It may take an alert and fail to say so. That alert must be ended too.
             let unknown = status.kinds.iter().filter(|kind| !notified.contains(kind));
@@ -432,6 +440,8 @@ pub(crate) fn has_open_care(shared: &Shared) -> bool {
 fn remember(name: &str, config: &Config, shared: &Shared, kinds: Vec<String>) {
     let mut current = shared.lock();
     current.state.notified.insert(name.to_owned(), kinds);
+    // Other agents learn it from the status.
+    shared.changed.notify_one();
     if let Err(error) = current.save(&config.state_directory) {
         tracing::error!(
             %error,
@@ -490,7 +500,7 @@ pub struct HookTest {
 pub async fn test(config: &Config, state: &AgentState) -> Vec<HookTest> {
     let Some(hooks) = &config.hooks else { return Vec::new() };
     let status = HookStatus::of(state, Vec::new(), config);
-    let message = Message::of_status(Event::Test, &status, jiff::Timestamp::now());
+    let message = Message::of_status(Event::Test, &status, WallClock::default().now());
     let each = Hook::all(hooks).into_iter().map(async |hook| {
         let began = Instant::now();
         let answer = hook.send(&message, &[]).await.transpose()?;

@@ -95,6 +95,7 @@ fn read_note(path: &Path) -> Result<Vec<DamagedObject>, Box<dyn std::error::Erro
 mod tests {
     use super::*;
     use crate::vaults::damage::ids;
+    use holdfast_policies::health::Stamp;
     use holdfast_vault::format::ObjectId;
 
     fn take(directory: &Path) -> Vec<DamagedObject> {
@@ -111,7 +112,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         assert!(take(directory.path()).is_empty());
         let id = ObjectId::from_bytes(&[7; 16]).unwrap();
-        let damaged = vec![DamagedObject::new(id, "it is missing")];
+        let damaged = vec![DamagedObject::new(id, "it is missing", Stamp::default())];
         leave_note(directory.path(), &damaged).unwrap();
         for _ in 0..2 {
             assert_eq!(
@@ -134,7 +135,13 @@ mod tests {
     fn a_note_stays_until_the_state_is_saved() {
         let directory = tempfile::tempdir().unwrap();
         let notes: Vec<_> = [7, 8]
-            .map(|byte| DamagedObject::new(ObjectId::from_bytes(&[byte; 16]).unwrap(), "gone"))
+            .map(|byte| {
+                DamagedObject::new(
+                    ObjectId::from_bytes(&[byte; 16]).unwrap(),
+                    "gone",
+                    Stamp::default(),
+                )
+            })
             .into();
         leave_note(directory.path(), &notes[..1]).unwrap();
         let mut tries = 0;
@@ -154,7 +161,13 @@ mod tests {
     fn an_object_is_listed_once() {
         let mut known = Vec::new();
         let id = ObjectId::from_bytes(&[7; 16]).unwrap();
-        add(&mut known, [DamagedObject::new(id, "one"), DamagedObject::new(id, "two")]);
+        add(
+            &mut known,
+            [
+                DamagedObject::new(id, "one", Stamp::default()),
+                DamagedObject::new(id, "two", Stamp::default()),
+            ],
+        );
         assert_eq!(known.len(), 1);
     }
 }

@@ -3,6 +3,7 @@
 use super::health::Health;
 use super::problems::Kind;
 use super::state::{AgentState, Lock, StateError};
+use crate::env::WallClock;
 use crate::vaults::damage;
 use holdfast_policies::health::{Check, Observation};
 use holdfast_restore::evidence::Evidence;
@@ -13,14 +14,15 @@ use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
 use tokio::sync::{Notify, broadcast};
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 /// The agent's state behind a lock.
 #[derive(Debug, Default)]
 pub struct Shared {
     current: Mutex<CurrentState>,
+    pub(crate) clock: WallClock,
     pub(crate) deletions: Deletions,
     /// Wakes the main loop, which publishes the problems.
     pub(crate) changed: Notify,
@@ -175,12 +177,13 @@ impl CurrentState {
 
 impl Shared {
     /// With a state that was read from the state file.
-    pub fn new(state: AgentState, started: Timestamp) -> Shared {
+    pub fn new(state: AgentState, clock: WallClock) -> Shared {
+        let started = clock.now();
         let damaged = damage::unrepaired_messages(&state.damaged);
         let known = state.learned.iter().filter(|found| found.check == Check::ControlPlane);
         let seen = Seen { control_plane: known.cloned().collect(), ..Seen::default() };
         let current = CurrentState { state, started, damaged, seen, ..CurrentState::default() };
-        Shared { current: Mutex::new(current), ..Shared::default() }
+        Shared { current: Mutex::new(current), clock, ..Shared::default() }
     }
 
     /// Records the result of a look for one problem. No cause ends it.

@@ -153,9 +153,14 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
 }
 
 /// The agent's own observations, each with the time for which it counts without a renewal.
-fn observations(current: &CurrentState, rounds: &Schedule, plan: &Plan) -> Vec<proto::Observation> {
+fn observations(
+    current: &CurrentState,
+    rounds: &Schedule,
+    plan: &Plan,
+    now: Timestamp,
+) -> Vec<proto::Observation> {
     let (is_running, mut all) = (plan.is_scheduled && !plan.has_stopped, Vec::new());
-    let mut own = current.health().observations(rounds, Timestamp::now());
+    let mut own = current.health().observations(rounds, now);
     own.extend(current.state.damaged.iter().map(DamagedObject::observation));
     for seen in own {
         let mut add =
@@ -314,10 +319,10 @@ pub(crate) fn pending(
 ) -> Pending {
     // The status belongs to the cluster whose history the vault holds. If that one has lost its
     // data, its own agent must say so.
-    let (current, now) = (shared.lock(), Timestamp::now());
+    let (current, now) = (shared.lock(), shared.clock.now());
     let is_refused = current.state.refused.is_some()
         || current.state.unrelated.is_some() && current.has_other_writer(now);
-    let mut own = observations(&current, rounds, &plan);
+    let mut own = observations(&current, rounds, &plan, now);
     let mut status = status(&current, rounds, plan.clone(), now);
     if is_refused {
         // Damage and drills are about the vault, whoever has found them.
@@ -391,7 +396,7 @@ impl Pending {
 
     /// Returns whether it has succeeded.
     async fn store(mut self, timeout: Duration) -> bool {
-        self.status.written_ms = Timestamp::now().as_millisecond();
+        self.status.written_ms = self.access.clock().now_ms();
         let writing = async { self.write_record().await.and(self.write_status().await) };
         let error = match tokio::time::timeout(timeout, writing).await {
             Ok(Ok(())) => return true,

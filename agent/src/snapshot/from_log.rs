@@ -15,7 +15,6 @@ use crate::report::problems::{Alarm, Kind};
 use crate::snapshot::audit::{AuditError, Checksums, Compacted, History, Logged, new_spool};
 use crate::stop::Stop;
 use buckets::OtherBuckets;
-use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::format::ObjectId;
 use holdfast_vault::log::Log;
 use holdfast_vault::proto::{CatalogueEntry, Facts, HashKv};
@@ -129,7 +128,7 @@ impl Round<'_> {
         let member = target.client.member(&target.choice.endpoint)?;
         let other = OtherBuckets::ask(member, &target.choice.status, &reader).await?;
         let mut asked = hash::of_member(member, 0).await?;
-        let taken_ms = SystemClock.now_ms();
+        let taken_ms = self.context.env.clock.now_ms();
         if asked.revision < base.revision {
             return Err(AuditError::Unfit("the member is behind the newest snapshot"));
         }

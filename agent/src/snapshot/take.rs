@@ -301,7 +301,7 @@ impl Round<'_> {
         let member = client.member(&choice.endpoint)?;
         let answer = member.maintenance().snapshot(SnapshotRequest {}).await;
         let stream = member.check("Snapshot", answer)?;
-        Ok(source::receive(stream, spool, self.deadlines()).await?)
+        Ok(source::receive(stream, spool, self.deadlines(), &self.context.env.clock).await?)
     }
 }
 

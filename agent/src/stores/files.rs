@@ -11,7 +11,6 @@ use holdfast_restore::control_plane::coverage::StoredNodes;
 use holdfast_restore::control_plane::identity::{
     is_same_cluster, is_same_node, lost_files, overwritten_key,
 };
-use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::files::FilesError;
 use holdfast_vault::proto::NodeFiles;
 use std::panic::resume_unwind;
@@ -50,8 +49,8 @@ enum Failure {
 
 /// A listed path may be on a mount that hangs, which must not hold up replicas and locks.
 async fn read(context: &Context) -> Option<NodeFiles> {
-    let config = context.config.clone();
-    let read = move || Some(collect(&config.wanted_files()?, SystemClock.now_ms()));
+    let (config, now_ms) = (context.config.clone(), context.env.clock.now_ms());
+    let read = move || Some(collect(&config.wanted_files()?, now_ms));
     let done = tokio::task::spawn_blocking(read).await;
     // Unless it has panicked, the runtime is ending.
     done.unwrap_or_else(|error| error.try_into_panic().ok().map(|it| resume_unwind(it)))

@@ -16,10 +16,10 @@ use holdfast_policies::health::{Check, Observation, Outcome, Subject, Verdict, a
 use holdfast_restore::control_plane::coverage::StoredNodes;
 use holdfast_restore::evidence::{Evidence, inventory, of_record};
 use holdfast_vault::chain::{Chain, ChainError};
-use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::{Vault, agents, status};
 use std::error::Error;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// How much less often the other agents look, and the control plane's files are read.
 const SLOWER: u32 = 15;
@@ -57,7 +57,9 @@ pub(crate) async fn learn(context: &Context, chain: &Chain) -> Result<Verdict, C
 
 async fn control_plane(chain: &Chain, seen: &Seen) -> Result<Vec<Observation>, Box<dyn Error>> {
     let newest = chain.catalogue().latest().filter(|_| !chain.current_files().is_empty());
-    let (Some(newest), now_ms) = (newest, SystemClock.now_ms()) else { return Ok(Vec::new()) };
+    let (Some(newest), now_ms) = (newest, chain.access().clock().now_ms()) else {
+        return Ok(Vec::new());
+    };
     let coverage = seen.evidence.coverage(chain, newest.number, now_ms).await?.unwrap_or_default();
     let found = coverage.observations(now_ms);
     let is_new = |one: &Observation| !seen.control_plane.iter().any(|known| known.text == one.text);
@@ -70,7 +72,7 @@ async fn control_plane(chain: &Chain, seen: &Seen) -> Result<Vec<Observation>, B
 
 /// Judges what was read together with this agent's own checks of the vault.
 fn judge(context: &Context, chain: &Chain) -> Verdict {
-    let (mut guard, now_ms) = (context.shared.lock(), SystemClock.now_ms());
+    let (mut guard, now_ms) = (context.shared.lock(), context.env.clock.now_ms());
     let current = &mut *guard;
     let replicas = nodes::neglected_replicas(current, chain);
     let (state, seen) = (&mut current.state, &current.seen);
@@ -127,7 +129,7 @@ pub(crate) async fn examine(
 /// Deletes the objects that no reader needs any more.
 pub(crate) async fn sweep(context: &Context, chain: &Chain, verdict: &Verdict) {
     let Evidence { mut records, status, .. } = context.shared.lock().seen.evidence.clone();
-    let now_ms = SystemClock.now_ms();
+    let now_ms = context.env.clock.now_ms();
     let stands = |seen: &Observation| {
         verdict.failures().chain(&verdict.damage).any(|found| found.is_same_check(seen))
     };
@@ -210,7 +212,7 @@ fn is_due(context: &Context, role: Role) -> bool {
     if role == Role::Standby && context.has_own_receivers() {
         return true;
     }
-    let (current, now) = (context.shared.lock(), jiff::Timestamp::now());
+    let (current, now) = (context.shared.lock(), context.env.clock.now());
     role == Role::Active
         || current.state.problems.has(Kind::StoreUnreachable)
         || role == Role::Undecided && !current.has_other_writer(now)

@@ -190,8 +190,8 @@ impl LockedStore<'_> {
 
     /// Opens the vault; a hidden one as it was before, so that its originals stay locked.
     async fn open(&mut self, cluster: ClusterId) -> Result<Vault, OpenError> {
-        let Context { config, connect, .. } = self.context;
-        let place = vaults::cluster_place(config, connect, (self.number, cluster))?;
+        let Context { config, env, .. } = self.context;
+        let place = vaults::cluster_place(config, env, (self.number, cluster))?;
         let store = place.store(false)?;
         let opened = Vault::open(store.clone(), place.options()).await;
         let hidden = match &opened {

@@ -15,7 +15,6 @@ use crate::vaults::{self, OpenError, VaultPlace, damage};
 use holdfast_policies::clocks::RESTORE_FUTURE_MS;
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::{Chain, ChainError};
-use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::format::ROOT_NAME;
 use holdfast_vault::init::{VaultError, VaultOptions};
 use holdfast_vault::log::Log;
@@ -151,15 +150,15 @@ impl<'a> Monitor<'a> {
 
     /// `None`: this agent has not opened its vault yet.
     fn place(&self) -> Option<Result<VaultPlace, OpenError>> {
-        let Context { config, connect, .. } = self.context;
+        let Context { config, env, .. } = self.context;
         let cluster = self.context.vault.witness()?.cluster.parse().ok()?;
-        Some(vaults::cluster_place(config, connect, (self.store_number, cluster)))
+        Some(vaults::cluster_place(config, env, (self.store_number, cluster)))
     }
 
     async fn look(&mut self, newest: Option<(u64, i64)>) -> Result<Verdict, CheckError> {
         let Context { config, shared, .. } = self.context;
         let Some(place) = self.place().transpose()? else { return Ok(Verdict::Unknown) };
-        let now_ms = SystemClock.now_ms();
+        let now_ms = self.context.env.clock.now_ms();
         let known = self.chain.take().filter(|(_, read_ms)| !is_daily_check_due(*read_ms, now_ms));
         let (known, read_ms) = known.unzip();
         let mut vault = place.open(VaultOptions { known, ..place.options() }).await?;
@@ -293,7 +292,7 @@ pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
         }
         drop(link.is_in_round.subscribe().wait_for(|is_in_round| !is_in_round).await);
         commits.mark_unchanged();
-        monitor.window.note_role(link.role());
+        monitor.window.note_role(link.role(), context.env.clock.now_ms());
         // Only this node knows what a command on it has found.
         let is_left_to_others = link.role() == Role::Standby && !is_asked && !is_open;
         // An incident has its own alarm and its own rounds.

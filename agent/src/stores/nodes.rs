@@ -7,7 +7,6 @@ use holdfast_policies::health::Observation;
 use holdfast_restore::evidence::Evidence;
 use holdfast_vault::StoreError;
 use holdfast_vault::chain::Chain;
-use holdfast_vault::clock::{Clock, SystemClock};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -64,7 +63,7 @@ pub(crate) async fn refresh(
         let known = &context.shared.lock().nodes;
         known.occasion == occasion
             && known.read.as_ref().is_some_and(|nodes| {
-                (0..RENEWAL_MS).contains(&SystemClock.now_ms().saturating_sub(nodes.read_ms))
+                (0..RENEWAL_MS).contains(&context.env.clock.now_ms().saturating_sub(nodes.read_ms))
                     && !nodes.disagree_on_replicas()
             })
     };

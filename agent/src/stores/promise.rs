@@ -19,7 +19,6 @@ use holdfast_restore::evidence::object_name;
 use holdfast_restore::promise::{describe, holes, log_end_ms, of_policy};
 use holdfast_vault::Vault;
 use holdfast_vault::chain::Chain;
-use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::log::Log;
 use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::snapshot::SnapshotError;
@@ -61,8 +60,8 @@ impl Window {
     }
 
     /// Notes whether this agent is on standby, and leaves the replicas to another.
-    pub(super) fn note_role(&mut self, role: Role) {
-        let since_ms = self.keeps_replicas_since_ms.unwrap_or_else(|| SystemClock.now_ms());
+    pub(super) fn note_role(&mut self, role: Role, now_ms: i64) {
+        let since_ms = self.keeps_replicas_since_ms.unwrap_or(now_ms);
         self.keeps_replicas_since_ms = (role != Role::Standby).then_some(since_ms);
     }
 
@@ -243,7 +242,7 @@ fn is_of_log(chain: &Chain, name: &str) -> bool {
 
 /// How old a snapshot may get by this agent's schedule.
 fn snapshot_age_ms(context: &Context) -> Option<i64> {
-    let now = jiff::Timestamp::now();
+    let now = context.env.clock.now();
     let overdue = crate::report::health::overdue_at(now, &context.rounds())?;
     Some(overdue.as_millisecond() - now.as_millisecond())
 }

@@ -50,7 +50,7 @@ async fn from_replica(
     log: &Log,
 ) -> Result<Vec<String>, Box<dyn Error>> {
     let which = (store_number, vault.access().cluster());
-    let opening = vaults::open_cluster(&context.config, &context.connect, which);
+    let opening = vaults::open_cluster(&context.config, &context.env, which);
     let replica = tokio::time::timeout(vaults::REPLICA_TIMEOUT, opening).await??;
     Ok(vault.repair_from(&replica, log).await?)
 }

@@ -18,7 +18,6 @@ use holdfast_policies::health::Check;
 use holdfast_restore::evidence;
 use holdfast_vault::agents::{self, AgentRecord};
 use holdfast_vault::chain::newest_listed;
-use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::copy::{CopyError, CopyMode, newest_may_need};
 use holdfast_vault::log::store_verified;
 use holdfast_vault::{Store, StoreError, Vault, nodes};
@@ -164,7 +163,7 @@ impl Replica<'_> {
     /// Compares all of the log once a day, and if the replica `may_have_loss`.
     async fn copy(&self, may_have_loss: bool) -> Result<(), ReplicaError> {
         let config = &self.context.config.vault;
-        let places = VaultPlace::configured(config, &self.context.connect)?.replicas(config)?;
+        let places = VaultPlace::configured(config, &self.context.env)?.replicas(config)?;
         let place = &places[self.index];
         if place.address == config.address()? {
             return Err(ReplicaError::SameAddress);
@@ -192,7 +191,7 @@ impl Replica<'_> {
             vault.refresh().await.map_err(CopyError::from)?;
             store.damage().report(evidence::suspects(vault.chain(), &findings));
         }
-        let now_ms = SystemClock.now_ms();
+        let now_ms = self.context.env.clock.now_ms();
         let last = self.context.shared.lock().state.replicas.get(self.address()).copied();
         let last =
             last.filter(|last| !may_have_loss && !is_daily_check_due(last.last_whole_ms, now_ms));

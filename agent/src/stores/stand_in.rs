@@ -76,7 +76,7 @@ impl StandIn {
         if commit <= commits.decided {
             return Ok(());
         }
-        let Ok(vault) = VaultPlace::keyless(config, &context.connect) else { return Ok(()) };
+        let Ok(vault) = VaultPlace::keyless(config, &context.env) else { return Ok(()) };
         let replica = vault.replicas(config)?.swap_remove(index);
         let address = replica.address.to_string();
         let nodes = context.read_nodes(access).await?;

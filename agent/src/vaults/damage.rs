@@ -7,7 +7,6 @@ use holdfast_restore::drill::{self, DrillReport};
 use holdfast_restore::evidence::{inventory, object_name};
 use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::check::{CheckFinding, CheckOptions, Level};
-use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::format::ObjectId;
 use holdfast_vault::log::{Log, Place};
 use holdfast_vault::proto::ObjectKind;
@@ -40,9 +39,8 @@ pub struct DamagedObject {
 }
 
 impl DamagedObject {
-    /// An object that is missing or damaged for this reason.
-    pub fn new(id: ObjectId, detail: impl Into<String>) -> DamagedObject {
-        let found = Stamp::time(SystemClock.now_ms());
+    /// An object that was `found` missing or damaged for this reason.
+    pub fn new(id: ObjectId, detail: impl Into<String>, found: Stamp) -> DamagedObject {
         DamagedObject { id: id.to_string(), detail: detail.into(), repaired: false, found }
     }
 
@@ -93,9 +91,7 @@ fn of_object(chain: &Chain, name: &str, detail: &str) -> Option<DamagedObject> {
     if kind == ObjectKind::Pack {
         return Some(of_name(chain, name.to_owned(), detail.to_owned()));
     }
-    KINDS
-        .contains(&kind)
-        .then(|| DamagedObject { found: stamp(chain), ..DamagedObject::new(id, detail) })
+    KINDS.contains(&kind).then(|| DamagedObject::new(id, detail, stamp(chain)))
 }
 
 /// The damaged objects that reading `log` has met.

@@ -1,8 +1,9 @@
 //! Writes what keeps a vault from opening or from taking backups: its wrapped keys and commits from
 //! a replica, its root, and a bridge over a gap that no replica fills.
 
-use super::{ConnectKms, OpenError, VaultPlace, open, with_witness};
+use super::{OpenError, VaultPlace, open, with_witness};
 use crate::config::Config;
+use crate::env::Env;
 use holdfast_vault::chain::Witness;
 use holdfast_vault::init::{VaultError, VaultOptions};
 use holdfast_vault::log::Log;
@@ -21,17 +22,17 @@ pub(crate) const REPLICA_TIMEOUT: Duration = Duration::from_secs(20);
 #[holdfast_vault::boxed(?Send)]
 pub async fn open_or_repair(
     config: &Config,
-    connect: &ConnectKms,
+    env: &Env,
     witness: Option<&Witness>,
 ) -> Result<Vault, OpenError> {
-    let mut opened = open(config, connect, witness).await;
+    let mut opened = open(config, env, witness).await;
     let is_root_lost = match &opened {
         Err(OpenError::Vault(error)) if error.may_be_loss() => error.is_root_lost(),
         Ok(vault) if !vault.chain().gaps().is_empty() => false,
         _ => return opened,
     };
-    if repair(config, connect, witness, is_root_lost).await? {
-        opened = open(config, connect, witness).await;
+    if repair(config, env, witness, is_root_lost).await? {
+        opened = open(config, env, witness).await;
     }
     let mut vault = opened?;
     if let Err(error) = bridge_gap(config, &mut vault).await {
@@ -55,11 +56,11 @@ async fn bridge_gap(config: &Config, vault: &mut Vault) -> Result<(), VaultError
 /// `true`: the vault may open now.
 async fn repair(
     config: &Config,
-    connect: &ConnectKms,
+    env: &Env,
     witness: Option<&Witness>,
     is_root_lost: bool,
 ) -> Result<bool, OpenError> {
-    let place = VaultPlace::configured(&config.vault, connect)?;
+    let place = VaultPlace::configured(&config.vault, env)?;
     let store = place.store(false)?;
     let options = || with_witness(place.options(), witness);
     let mut is_changed = false;

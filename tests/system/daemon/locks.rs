@@ -302,7 +302,7 @@ async fn log_after_the_newest_snapshot_stays_locked() {
         encryption_config: Some(site.keys()),
         ..Default::default()
     };
-    let connect: holdfast_agent::vaults::ConnectKms = std::sync::Arc::new(holdfast_kms::connect);
+    let connect: holdfast_agent::env::ConnectKms = std::sync::Arc::new(holdfast_kms::connect);
     let vault =
         Vault::open(store, VaultOptions::new(files.providers(&connect).unwrap())).await.unwrap();
     let mut locker = Locker::new(LockPolicy {

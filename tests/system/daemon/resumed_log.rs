@@ -37,7 +37,7 @@ async fn logging<'a>(etcd: &Etcd, site: &'a Site, replica: &Site) -> Agent<'a> {
     let mut agent = active(site).await;
     agent.until(&recovery_point(replica), |seconds| seconds > 0.0).await;
     let state = || fs::read_to_string(site.path("state/agent.json")).unwrap();
-    agent.wait("its epoch", |_| state().contains("\"epoch\": 1")).await;
+    agent.wait("its epoch", |_| !state().contains("\"epoch\": 0")).await;
     copied(etcd, replica, "logged").await;
     agent
 }

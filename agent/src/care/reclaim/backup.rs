@@ -14,7 +14,8 @@ use holdfast_vault::care::ReclaimLock;
 use holdfast_vault::log::Log;
 use holdfast_vault::restorable::{Restorable, Scope};
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// How long the log may take to catch up. After that only the snapshot has those revisions.
 const LOG_TIMEOUT: Duration = Duration::from_secs(15);
@@ -39,17 +40,16 @@ pub(super) enum Taken {
 
 impl<'a> Backup<'a> {
     /// `round` takes a backup into `vault`.
-    ///
-    /// # Errors
-    /// The system has no random bytes.
     pub fn new(
         config: &'a Config,
         vault: Vault,
         round: impl Future<Output = Result<RoundReport, Error>> + 'a,
-    ) -> Result<Backup<'a>, Error> {
-        let token = getrandom::u64().map_err(|error| error.to_string())?;
+    ) -> Backup<'a> {
+        let mut token = [0; 8];
+        vault.access().entropy().fill(&mut token);
+        let token = u64::from_le_bytes(token);
         let lock = Rc::new(ReclaimLock::new(vault.access(), token));
-        Ok(Backup { config, vault, round: Box::pin(round), lock })
+        Backup { config, vault, round: Box::pin(round), lock }
     }
 
     /// During NOSPACE, only the log's writer may store snapshots if it has no lease. Gives the

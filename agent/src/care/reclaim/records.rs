@@ -5,6 +5,7 @@ use super::Error;
 use crate::care::cluster::needed_room;
 use crate::care::local::free_bytes;
 use crate::config::EtcdConfig;
+use crate::env::WallClock;
 use crate::etcd::stream::{self, Deadlines};
 use holdfast_api::client::Member;
 use holdfast_api::etcdserverpb::SnapshotRequest;
@@ -37,7 +38,7 @@ pub(super) async fn count(
     let blobs =
         member.check("Snapshot", member.maintenance().snapshot(SnapshotRequest {}).await)?;
     let deadlines = Deadlines { stall: etcd.stall_timeout, whole: etcd.snapshot_timeout };
-    let received = stream::receive(blobs, spool, deadlines).await?;
+    let received = stream::receive(blobs, spool, deadlines, &WallClock::default()).await?;
     tokio::task::spawn_blocking(|| tally(received.spool)).await?
 }
 

@@ -110,7 +110,7 @@ impl VaultOwner {
     fn check_key_file(&self, vault: &Vault) -> Result<bool, OpenError> {
         let files = vaults::key_files(&self.config.vault);
         let used = vault.access().providers().first_name();
-        let names = files.providers(&self.connect)?.names();
+        let names = files.providers(&self.env.kms)?.names();
         if let Some(position) = names.iter().position(|name| *name == used) {
             return Ok(position == 0);
         }

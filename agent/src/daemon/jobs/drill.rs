@@ -15,7 +15,6 @@ use holdfast_policies::health::Check;
 use holdfast_restore::drill::{DrillReport, Recorded};
 use holdfast_restore::point;
 use holdfast_restore::select::Selector;
-use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::copy::CopyMode;
 use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::vault::Vault;
@@ -27,7 +26,7 @@ impl Worker {
     pub(super) async fn drill(&self) -> JobResult {
         let (context, mut target) = (self.context.clone(), DrillTarget::Newest);
         let report = self.prove_all(&mut target).await;
-        let now_ms = SystemClock.now_ms();
+        let now_ms = self.context.env.clock.now_ms();
         context.metrics.drill_time.set(seconds(now_ms));
         let failure = failure(&report, context.config.drill.as_ref(), now_ms)
             .map(|failure| DrillFailure { target, ..failure });
@@ -113,7 +112,7 @@ impl Worker {
         let index = self.replicas().iter().position(|known| known == address).unwrap_or_default();
         let place = (index + 1, vault.access().cluster());
         let mut replica =
-            vaults::open_cluster(&self.context.config, &self.context.connect, place).await?;
+            vaults::open_cluster(&self.context.config, &self.context.env, place).await?;
         let proving = async {
             let selected = point::select(replica.chain(), None).await?;
             Proof::Ok(self.drill.prove(&mut replica, selected, false, config).await?)

@@ -21,7 +21,6 @@ use crate::report::problems::{Alarm, Kind};
 use crate::report::state::AgentState;
 use crate::snapshot::{MemberSnapshot, Round, RoundError, RoundReport};
 use crate::vaults::{self, OpenError};
-use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::keys::Keyring;
 use holdfast_vault::vault::Vault;
 use jiff::Timestamp;
@@ -46,7 +45,7 @@ impl Worker {
         let owner = self.context.vault.clone();
         let rewrap = async |vault: &mut Vault| {
             let missing = self.rewrap_open_vaults(vault).await;
-            let listing = self.keyless.earlier.list(vault, SystemClock.now_ms()).await;
+            let listing = self.keyless.earlier.list(vault, self.context.env.clock.now_ms()).await;
             self.check_relief_chains(vault, listing, None).await;
             // Restores ask about the relief chain until a round has marked it.
             if missing.is_empty() && self.keyless.earlier.has_unmarked {
@@ -209,9 +208,9 @@ impl Worker {
         // Without a stream the chain would stay empty.
         self.keep_in_spool(now_ms).await?;
 
-        let (config, connect) = (&self.context.config, &self.context.connect);
+        let (config, env) = (&self.context.config, &self.context.env);
         let begun =
-            vaults::begin_relief(config, connect, self.context.vault.witness().as_ref()).await?;
+            vaults::begin_relief(config, env, self.context.vault.witness().as_ref()).await?;
         let cluster = begun.access().cluster();
         tracing::warn!(
             %cluster,

@@ -15,7 +15,6 @@ use holdfast_policies::prune::Grace;
 use holdfast_restore::evidence::damaged_objects;
 use holdfast_vault::Vault;
 use holdfast_vault::chain::ChainError;
-use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::nodes::Policy;
 use holdfast_vault::prune::{Precautions, PruneOptions, PruneReport};
 use std::time::Duration;
@@ -41,7 +40,7 @@ impl Worker {
 
     #[holdfast_vault::boxed(?Send)]
     pub(super) async fn prune(&self) -> JobResult {
-        let now_ms = SystemClock.now_ms();
+        let now_ms = self.context.env.clock.now_ms();
         let context = self.context.clone();
         let prune = async |vault: &mut Vault| {
             vault.refresh().await?;

@@ -123,7 +123,7 @@ impl ReliefChains {
         let written = written.map(|relief| relief.access().cluster());
         for chain in chains.iter().filter(|chain| Some(chain.relief.cluster) != written) {
             let which = (0, chain.relief.cluster);
-            let opened = vaults::open_cluster(&context.config, &context.connect, which).await;
+            let opened = vaults::open_cluster(&context.config, &context.env, which).await;
             let is_locked = self.note_access(chain, &opened);
             let is_superseded = chain.is_superseded(vault.chain(), vault.head().number).await;
             match &mut round {

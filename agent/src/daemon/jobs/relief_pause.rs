@@ -61,15 +61,11 @@ impl Worker {
         // The result is kept, so that not every attempt costs a LIST.
         let known = self.keyless.wait.as_ref();
         if known.is_none_or(|wait| !(1..=PAUSE_MS).contains(&left_ms(wait))) {
-            let (config, connect) = (&self.context.config, &self.context.connect);
+            let (config, env) = (&self.context.config, &self.context.env);
             let since_ms = now_ms.saturating_sub(PAUSE_MS);
-            let begun = vaults::reliefs_since(
-                config,
-                connect,
-                self.context.vault.witness().as_ref(),
-                since_ms,
-            )
-            .await?;
+            let begun =
+                vaults::reliefs_since(config, env, self.context.vault.witness().as_ref(), since_ms)
+                    .await?;
             self.keyless.wait = must_wait(&begun, now_ms);
         }
         Ok(self.keyless.wait.clone())

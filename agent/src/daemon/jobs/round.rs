@@ -17,14 +17,12 @@ use crate::stores::findings;
 use crate::vaults::damage::{self, DamagedObject};
 use holdfast_policies::health::{Check, Observation, Stamp, Subject};
 use holdfast_policies::outcome::Failure;
-use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::vault::Vault;
-use jiff::Timestamp;
 
 impl Worker {
     #[holdfast_vault::boxed(?Send)]
     pub(super) async fn round(&mut self) -> JobResult {
-        let now_ms = SystemClock.now_ms();
+        let now_ms = self.context.env.clock.now_ms();
         self.context.shared.lock().state.last_started_ms = now_ms;
         self.context.metrics.read_certificates(&self.context.config.etcd);
         let owner = self.context.vault.clone();
@@ -44,7 +42,8 @@ impl Worker {
             Ok(mut report) => {
                 report.fall_short(Cause::Policy, unrecorded);
                 let why = "it was missing when a backup read it";
-                let lost = report.lost.iter().map(|id| DamagedObject::new(*id, why));
+                let found = Stamp::time(self.context.env.clock.now_ms());
+                let lost = report.lost.iter().map(|id| DamagedObject::new(*id, why, found));
                 self.add_damage(lost);
                 self.round_done(report, now_ms)
             }
@@ -141,7 +140,7 @@ impl Worker {
         if has_problems || self.request.is_some() || !waits {
             return None;
         }
-        let (rounds, now) = (self.context.rounds(), Timestamp::now());
+        let (rounds, now) = (self.context.rounds(), self.context.env.clock.now());
         let entry = vault
             .chain()
             .catalogue()
@@ -275,6 +274,7 @@ pub(super) async fn run_or_store_waiting(
 mod tests {
     use super::*;
     use crate::config::ScheduleConfig;
+    use jiff::Timestamp;
 
     #[test]
     fn a_missed_round_and_a_snapshot_from_the_future_do_not_keep_the_schedule() {

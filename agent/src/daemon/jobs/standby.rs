@@ -31,7 +31,7 @@ impl Worker {
             return false;
         };
         let hint = vault.store().head(&vault.access().names().hint()).await;
-        let (rounds, now) = (self.context.rounds(), Timestamp::now());
+        let (rounds, now) = (self.context.rounds(), self.context.env.clock.now());
         hint.is_ok_and(|hint| keeps_schedule(hint.modified_ms, &rounds, now))
     }
 
@@ -57,7 +57,7 @@ impl Worker {
             needs_api_server: config.api_server_binary.is_some(),
             is_planned: evidence.status.is_some_and(|status| status.next_drill_ms > 0),
         };
-        turn.ending(evidence.reports.newest_passed(), Timestamp::now().as_millisecond())
+        turn.ending(evidence.reports.newest_passed(), self.context.env.clock.now_ms())
     }
 }
 

@@ -37,7 +37,7 @@ async fn take(
 ) -> Result<Received, SourceError> {
     let directory = tempfile::tempdir().unwrap();
     let spool = SpoolWriter::create(directory.path(), 1 << 20).unwrap();
-    receive(messages, spool, SOON).await
+    receive(messages, spool, SOON, &WallClock::default()).await
 }
 
 /// Runs only the receiving side: tokio does not advance the time while a blocking thread waits.
@@ -137,7 +137,7 @@ async fn empty_messages_without_a_pause_stall_too() {
     let directory = tempfile::tempdir().unwrap();
     let spool = SpoolWriter::create(directory.path(), 1 << 20).unwrap();
     let deadlines = Deadlines { stall: Duration::from_millis(50), ..SOON };
-    let error = receive(empty, spool, deadlines).await.unwrap_err();
+    let error = receive(empty, spool, deadlines, &WallClock::default()).await.unwrap_err();
     assert!(matches!(error, SourceError::Stalled { .. }), "{error}");
 }
 
