@@ -263,6 +263,24 @@ async fn an_unanswered_lease_gets_the_ttl_that_any_other_object_knows() {
 }
 
 #[tokio::test]
+async fn an_unanswered_lease_gets_its_ttl_from_an_object_that_the_route_leaves_out() {
+    let (mut vault, etcd) = started(&memory(), 5).await;
+    let told = LogLease { id: 1, revision: 7, ttl_seconds: 90, ..LogLease::default() };
+    let used_leases = vec![LogLease { ttl_seconds: 3600, is_unanswered: true, ..told.clone() }];
+    let mut writer = begin(&mut vault, 5).await.unwrap();
+    let message = LogObject { used_leases, ..LogObject::default() };
+    append_with(&vault, &mut writer, &etcd, 7, message).await.unwrap();
+    let mut writer = begin(&mut vault, 7).await.unwrap();
+    let lease_list = Some(LeaseList { from_revision: 7, to_revision: 7, leases: vec![told] });
+    let message = LogObject { lease_list, ..LogObject::default() };
+    append_with(&vault, &mut writer, &etcd, 7, message).await.unwrap();
+    append(&vault, &mut writer, &etcd, 7).await.unwrap();
+    append(&vault, &mut writer, &etcd, 8).await.unwrap();
+    let (tail, _) = follow(&vault, Until::End).await;
+    assert_eq!((tail.through, tail.leases[&1].ttl_seconds), (8, 90));
+}
+
+#[tokio::test]
 async fn the_window_stays_restorable_and_the_rest_expires() {
     let clock = ManualClock::new(1_800_000_000_000);
     let inner: Inner = Arc::new(Clocked::new(memory(), clock.clone()));

@@ -49,7 +49,7 @@ pub(super) struct Recorder<'a> {
     lease_list: Option<LeaseList>,
     /// The ids and TTLs of the last list, which need not be stored again.
     listed_ttls: Option<Vec<(i64, i64)>>,
-    /// The last revision that was sealed with an unanswered lease, until a later list answers for it.
+    /// The last revision that was sealed with an unanswered lease, until a later list answers.
     unanswered_through: Option<i64>,
     sensitive_prefixes: Vec<Vec<u8>>,
     deletions: Option<Watch>,

@@ -76,8 +76,8 @@ impl Round<'_> {
     }
 }
 
-/// Whether a CA among the nodes' files in the vault has issued the certificate of this cluster, which
-/// serves at `own`, and none of them has issued that of the server at `url`.
+/// Whether a CA among the nodes' files in the vault has issued the certificate of this cluster,
+/// which serves at `own`, and none of them has issued that of the server at `url`.
 async fn has_other_authority(
     vault: &Vault,
     login: &ClientConfig,

@@ -2,7 +2,8 @@
 //! them. etcd would keep such keys for ever.
 //!
 //! A missing lease has ended: a later snapshot lacks it, or etcd no longer knew it when the agent
-//! asked. A lease about which the agent got no answer is not missing until it is known to have ended.
+//! asked. A lease about which the agent got no answer is not missing until it is known to have
+//! ended.
 //!
 //! Only a key's newest record attaches it to a lease. So a key leaves the list when a later record
 //! refers to a known lease or to none, or deletes the key. No needed lease is missed. Memory is

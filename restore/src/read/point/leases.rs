@@ -1,4 +1,4 @@
-//! Finds in the snapshots the TTLs that the revision log lacks, because etcd gave no answer in time.
+//! Finds in the snapshots the TTLs that the revision log lacks, because etcd answered too late.
 
 use holdfast_core::buckets::{LEASE, Lease};
 use holdfast_vault::chain::Chain;
@@ -12,8 +12,8 @@ use crate::support::text;
 /// The most leases that a note names.
 const MOST_NAMED: usize = 8;
 
-/// Asks the first snapshot after the end of `tail`. The one that `tail` begins at may know an earlier
-/// grant of the same id, so it only improves a guess. A snapshot that cannot be read tells nothing.
+/// Asks the first snapshot after the end of `tail`. The one that `tail` begins at may know an
+/// earlier grant of the same id, so it only improves a guess. An unreadable snapshot tells nothing.
 pub(super) async fn answer_from_snapshots(
     tail: &mut LogTail,
     chain: &Chain,

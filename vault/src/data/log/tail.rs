@@ -98,13 +98,17 @@ impl LogTail {
         let moment_ms = if let Until::Time(time_ms) = until { time_ms } else { i64::MAX };
         let (mut cursor, mut timeline) =
             (self.cursor(), Timeline::new(base.moment_ms(), moment_ms));
-        let mut last = None;
+        let mut last: Option<Place> = None;
         while !self.continues && until != Until::Revision(self.through) {
             let Some((log, _)) = cursor.next(false).await? else {
                 (self.obstacle, self.complete_ms) =
                     (cursor.obstacle().cloned(), cursor.complete_ms());
                 break;
             };
+            let place = (log.position.epoch, log.position.number);
+            if let Some(last) = last.filter(|(epoch, number)| (*epoch, number + 1) != place) {
+                self.read_answers(&base.lineage_id, last, Some(place)).await?;
+            }
             let known = self.through;
             for (revision, time_ms) in log.times().filter(|(revision, _)| *revision > known) {
                 self.continues = match until {
@@ -132,10 +136,10 @@ impl LogTail {
             self.stored_bytes += log.size_bytes();
             self.add_leases(&log.message);
             self.answer_leases(&log.message);
-            last = Some((log.position.epoch, log.position.number));
+            last = Some(place);
         }
         if let Some(last) = last {
-            self.read_answers(&base.lineage_id, last).await?;
+            self.read_answers(&base.lineage_id, last, None).await?;
         }
         self.doubt = timeline.doubt;
         if self.doubt.is_none() && moment_ms < i64::MAX {
@@ -145,9 +149,14 @@ impl LogTail {
         Ok(())
     }
 
-    /// Reads on after the tail's `last` object until each lease has its TTL. A route would leave out
+    /// Reads the objects between `last` and `next` until each lease has its TTL. A route leaves out
     /// objects without revisions. Damage there fails no restore.
-    async fn read_answers(&mut self, lineage: &Bytes, last: Place) -> Result<(), ChainError> {
+    async fn read_answers(
+        &mut self,
+        lineage: &Bytes,
+        last: Place,
+        next: Option<Place>,
+    ) -> Result<(), ChainError> {
         let log = self.log.clone();
         let later = log.runs_of(lineage).filter(|run| run.epoch() >= last.0).map(|run| {
             let first = if run.epoch() == last.0 { last.1 + 1 } else { 0 };
@@ -156,7 +165,8 @@ impl LogTail {
         let mut left = MOST_ANSWERING_OBJECTS;
         for (epoch, numbers) in Vec::from_iter(later) {
             for number in numbers {
-                if left == 0 || self.unanswered_leases().next().is_none() {
+                let has_arrived = next.is_some_and(|next| next <= (epoch, number));
+                if left == 0 || has_arrived || self.unanswered_leases().next().is_none() {
                     return Ok(());
                 }
                 left -= 1;
@@ -170,7 +180,7 @@ impl LogTail {
         Ok(())
     }
 
-    /// Takes the TTL of an unanswered lease from a witness that is not older than the lease's record.
+    /// Takes the TTL of an unanswered lease from a witness that is not older than its record.
     pub fn answer_lease(&mut self, id: i64, ttl_seconds: i64, witnessed_revision: i64) {
         if let Some(lease) = self.leases.get_mut(&id)
             && lease.is_unanswered
@@ -181,7 +191,7 @@ impl LogTail {
     }
 
     /// Ends the doubt about each lease that was named by `revision`, and that a list of all leases
-    /// at that revision lacks. It has ended: it keeps a TTL that etcd has once told, or is left out.
+    /// at that revision lacks. It has ended: it keeps a TTL that etcd has told, or is left out.
     pub fn end_unanswered_leases(&mut self, revision: i64, is_listed: impl Fn(i64) -> bool) {
         self.leases.retain(|id, lease| {
             let has_ended = lease.is_unanswered && lease.revision <= revision && !is_listed(*id);
