@@ -79,6 +79,9 @@ impl VaultOwner {
         };
         let read: Result<_, OpenError> = read.await;
         self.shared.note_store("reading", read.as_ref().is_err_and(OpenError::is_store_away));
+        if read.as_ref().is_err_and(|error| error.key_service().is_some()) {
+            self.shared.note_kms(true);
+        }
         read
     }
 

@@ -136,7 +136,10 @@ impl<'a> Monitor<'a> {
     async fn is_outage(&self, error: &CheckError) -> bool {
         match (error.of_store(), error.of_chain()) {
             (Some(error), _) => !error.is_lost_or_unavailable() && !self.has_root().await,
-            (None, Some(ChainError::Keys(error))) => error.is_key_service(),
+            (None, Some(ChainError::Keys(error))) => match self.context.vault.access() {
+                Some(access) => access.is_kms_outage(error).await,
+                None => error.is_key_service(),
+            },
             _ => false,
         }
     }

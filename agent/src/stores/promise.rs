@@ -1,8 +1,8 @@
 //! Compares the vault with its policy's promise, repairs what it can, and reports the shortfalls.
 //!
 //! All of the window is looked at once a day, when the known damage changes, and when a prune or a
-//! pack fails. A shortfall fails no health check. The hooks are told once of those that are no alarm of this
-//! agent already.
+//! pack fails. A shortfall fails no health check. The hooks are told once of those that are no
+//! alarm of this agent already.
 
 use super::{is_daily_check_due, repair};
 use crate::context::Context;

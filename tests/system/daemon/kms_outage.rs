@@ -68,3 +68,15 @@ async fn a_full_etcd_is_freed() {
     }
     agent.logged("Reclaimed space.").await;
 }
+
+#[tokio::test]
+#[ignore = "needs a KMS plugin"]
+async fn a_key_that_a_healthy_kms_has_lost_is_no_outage() {
+    let (plugin, etcd) = (KeyPlugin::start(), Etcd::start(any_etcd()).await);
+    let site = site_with(&plugin, &etcd).await;
+    let mut agent = active(&site).await;
+    agent.stored(write(&etcd.client(), [put("before", "", 0)]).await).await;
+    plugin.rotate("kek-2");
+    plugin.lose("kek-1");
+    agent.until("holdfast_problems{kind=\"vault_loss\"}", |problems| problems == 1.0).await;
+}

@@ -16,7 +16,7 @@ pub use error::AccessError;
 pub use inherited::Inherited;
 pub(crate) use messages::MESSAGE_LIMIT;
 pub(crate) use wraps::WRAP_LIMIT;
-pub(crate) use wraps::is_recovery;
+pub(crate) use wraps::{is_recovery, is_same_key};
 
 use crate::chain::names::Names;
 use crate::chain::rules::ChainLimits;

@@ -1,9 +1,10 @@
 //! Data seeds that the KMS has wrapped in advance, so that a process can begin to write while the
 //! KMS is down. They stay in memory until they are used, and so leave nothing in the store.
 
+use super::wraps::{is_recovery, is_same_key};
 use super::{Access, AccessError};
-use crate::format::keys::{DataSeed, SealedWrap};
-use crate::proto::{Commit, WrapRef};
+use crate::format::keys::{DataSeed, SealedWrap, ServiceError, WrapError};
+use crate::proto::{Commit, Seed, WrapRef};
 use std::sync::{MutexGuard, PoisonError};
 
 /// Enough for a standby that takes over: the log, its snapshots, its node's files, and one retry.
@@ -26,18 +27,57 @@ impl Access {
         Ok(())
     }
 
-    /// A spare seed under a key that `head` still uses. Any other key may have been destroyed since.
+    /// A spare seed under a key that `head` needs. Any other key may have been destroyed.
     pub(crate) fn take_spare(&self, head: &Commit) -> Option<SpareKey> {
-        let is_in_use = |own: &WrapRef| {
-            head.seeds.iter().flat_map(|seed| &seed.wraps).any(|used| {
-                (&used.provider_kind, &used.provider_name, &used.key_id)
-                    == (&own.provider_kind, &own.provider_name, &own.key_id)
-            })
+        self.spares().pop_if(|(_, wrap)| head.seeds.iter().any(|seed| needs(seed, &wrap.reference)))
+    }
+
+    /// Whether `error` only means that the KMS is away. One that is well, but refuses to open a
+    /// wrap, has lost or disabled that key.
+    pub async fn is_kms_outage(&self, error: &AccessError) -> bool {
+        let is_refusal = |(_, error): &(_, WrapError)| {
+            matches!(error, WrapError::Service { source: ServiceError::Refused { .. }, .. })
         };
-        self.spares().pop_if(|(_, wrap)| is_in_use(&wrap.reference))
+        let has_refused =
+            matches!(error, AccessError::Locked { errors, .. } if errors.iter().any(is_refusal));
+        error.is_key_service() && !(has_refused && self.providers.first_key().await.is_ok())
     }
 
     fn spares(&self) -> MutexGuard<'_, Vec<SpareKey>> {
         self.spares.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Whether `seed` is in use, and has no other key than that of `own` and a recovery key.
+fn needs(seed: &Seed, own: &WrapRef) -> bool {
+    let mut wraps = seed.wraps.iter().filter(|wrap| !is_recovery(wrap, None)).peekable();
+    wraps.peek().is_some() && wraps.all(|wrap| is_same_key(wrap, own))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::keys::ProviderKind;
+
+    #[test]
+    fn a_key_is_not_needed_once_a_rotation_has_added_another() {
+        let wrap = |kind: ProviderKind, key: &str| WrapRef {
+            provider_kind: kind.as_str().to_owned(),
+            key_id: key.to_owned(),
+            ..WrapRef::default()
+        };
+        let [old, new] = ["old", "new"].map(|key| wrap(ProviderKind::Kms, key));
+        let recovery = wrap(ProviderKind::Recovery, "");
+        for (wraps, is_needed) in [
+            (vec![&old], true),
+            (vec![&old, &recovery], true),
+            (vec![&new, &old], false),
+            (vec![&old, &new], false),
+            (vec![&recovery], false),
+            (vec![], false),
+        ] {
+            let seed = Seed { wraps: wraps.into_iter().cloned().collect(), ..Seed::default() };
+            assert_eq!(needs(&seed, &old), is_needed, "{seed:?}");
+        }
     }
 }

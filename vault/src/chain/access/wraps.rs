@@ -380,6 +380,12 @@ impl Access {
     }
 }
 
+/// Whether both are made with the same version of the same key.
+pub(crate) fn is_same_key(one: &WrapRef, other: &WrapRef) -> bool {
+    (&one.provider_kind, &one.provider_name, &one.key_id)
+        == (&other.provider_kind, &other.provider_name, &other.key_id)
+}
+
 /// Whether a wrap is for a recovery key; with `recipient`, for that one.
 pub(crate) fn is_recovery(wrap: &WrapRef, recipient: Option<Recipient>) -> bool {
     wrap.provider_kind == ProviderKind::Recovery.as_str()

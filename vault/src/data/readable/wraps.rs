@@ -1,6 +1,6 @@
 //! Finds the wraps that one seed lacks, and stores them.
 
-use crate::chain::access::{Access, AccessError, is_recovery};
+use crate::chain::access::{Access, AccessError, is_recovery, is_same_key};
 use crate::format::SeedId;
 use crate::format::keys::{KeyName, Keyring, ProviderKind, ServiceError, WrapError};
 use crate::proto::{Seed, WrapRef};
@@ -177,11 +177,6 @@ fn waits_for_kms(error: &AccessError) -> bool {
     };
     let AccessError::Locked { errors, .. } = error else { return false };
     errors.iter().any(|(_, error)| is_away(error))
-}
-
-fn is_same_key(one: &WrapRef, other: &WrapRef) -> bool {
-    (&one.provider_kind, &one.provider_name, &one.key_id)
-        == (&other.provider_kind, &other.provider_name, &other.key_id)
 }
 
 impl NewWraps {
