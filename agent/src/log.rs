@@ -255,11 +255,13 @@ impl Log<'_> {
             };
             self.set_role(Role::Undecided);
             // If the store was away for all, the last writer has gone on in its spool. It notices
-            // within its pause between two attempts that the store is back.
+            // within its pause between two attempts that the store is back, or, after a restart,
+            // with its next look for the vault.
             patience = match ended {
                 Err(LogError::Open(_) | LogError::Chain(_)) => {
-                    let max = self.context.config.timings.outage_after;
-                    Duration::from_secs(2) + (attempts.lasted() / 10).min(max)
+                    let timings = &self.context.config.timings;
+                    let pause = (attempts.lasted() / 10).min(timings.outage_after);
+                    Duration::from_secs(2) + pause.max(timings.chain_poll / 3)
                 }
                 _ => Duration::ZERO,
             };

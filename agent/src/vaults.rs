@@ -111,7 +111,9 @@ impl OpenError {
             OpenError::Vault(VaultError::Chain(
                 ChainError::Store(error) | ChainError::Keys(AccessError::Store(error)),
             )) => !error.is_lost_or_unavailable(),
-            OpenError::Vault(VaultError::Chain(ChainError::Empty { .. }))
+            OpenError::Vault(
+                VaultError::NoVault { .. } | VaultError::Chain(ChainError::Empty { .. }),
+            )
             | OpenError::Store(_)
             | OpenError::ClusterGone { .. } => true,
             _ => false,

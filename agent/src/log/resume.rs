@@ -92,14 +92,20 @@ impl Log<'_> {
         let vault = &replicas[0].vault;
         let client = connect(&self.context.config.etcd)?;
         let lease = Lease::new(client, self.access.cluster(), self.shared.clone());
-        if lease.is_taken().await? {
-            return Err("another agent has the lease".into());
-        }
-        let (end, last) = HistoryEnd::of(vault, &log::Log::list_ends(vault.chain()).await?).await?;
-        let is_own = |place| Some(place) == self.spool.newest();
-        let last = last.filter(|last| is_own((last.position.epoch, last.position.number)));
-        let last = last.ok_or("the replica does not end with this agent's last object")?;
-        let writer = vault.resume_epoch(last.position.clone()).await?;
+        let prepare = async {
+            if lease.is_taken().await? {
+                return Err("another agent has the lease".into());
+            }
+            let ends = log::Log::list_ends(vault.chain()).await?;
+            let (end, last) = HistoryEnd::of(vault, &ends).await?;
+            let is_own = |place| Some(place) == self.spool.newest();
+            let last = last.filter(|last| is_own((last.position.epoch, last.position.number)));
+            let last = last.ok_or("the replica does not end with this agent's last object")?;
+            let writer = vault.resume_epoch(last.position.clone()).await?;
+            Ok::<_, Box<dyn Error>>((writer, last, end))
+        };
+        let Some(prepared) = self.shutdown.unless(prepare).await else { return Ok(()) };
+        let (writer, last, end) = prepared?;
         let mut recorder = Recorder::new(self, writer, &last.message, end);
         let place = (last.position.epoch, last.position.number);
         tracing::warn!(epoch = place.0, "The vault is away; the log goes on in the replicas.");
@@ -125,7 +131,8 @@ impl Log<'_> {
     }
 
     async fn until_vault_opens(&self) {
-        let mut attempts = self.context.attempts(Kind::LogUpload, "");
+        // Only an upload ends the problem: a vault that opens may still take no writes.
+        let mut attempts = self.context.attempts(Kind::LogUpload, "").handed_over();
         while let Err(error) = self.context.vault.current().await {
             attempts.note(&error.to_string());
             tokio::time::sleep(self.context.config.timings.chain_poll / 3).await;

@@ -25,13 +25,22 @@ pub(crate) struct Attempts<'a> {
     logged: Option<(String, Instant)>,
     /// Whether the map may still have the problem from before these attempts.
     is_first: bool,
+    /// Whether only later attempts end the problem.
+    is_handed_over: bool,
 }
 
 impl<'a> Attempts<'a> {
     /// Failures become a problem after `grace`.
     pub(crate) fn new(shared: &'a Shared, kind: Kind, subject: &str, grace: Duration) -> Self {
         let (subject, (since, raised, logged)) = (subject.to_owned(), Default::default());
-        Attempts { shared, kind, subject, grace, since, raised, logged, is_first: true }
+        let (is_first, is_handed_over) = (true, false);
+        Attempts { shared, kind, subject, grace, since, raised, logged, is_first, is_handed_over }
+    }
+
+    /// Leaves the problem to the next attempts of this duty, which end it when they succeed.
+    pub(crate) fn handed_over(mut self) -> Self {
+        self.is_handed_over = true;
+        self
     }
 
     /// Records a failure, and waits before the next attempt.
@@ -88,8 +97,26 @@ fn cause(error: &str) -> String {
 
 impl Drop for Attempts<'_> {
     fn drop(&mut self) {
-        if self.raised.is_some() && !self.shared.lock().is_stopping {
+        if self.raised.is_some() && !self.is_handed_over && !self.shared.lock().is_stopping {
             self.succeeded();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::state::AgentState;
+
+    #[tokio::test]
+    async fn a_problem_that_is_handed_over_ends_only_with_a_success() {
+        let shared = Shared::new(AgentState::default(), Default::default());
+        let attempts = || Attempts::new(&shared, Kind::LogUpload, "", Duration::ZERO);
+        attempts().note("given up");
+        assert!(!attempts().is_problem());
+        attempts().handed_over().note("away");
+        assert!(attempts().is_problem());
+        attempts().succeeded();
+        assert!(!attempts().is_problem());
     }
 }
