@@ -124,7 +124,7 @@ impl Context {
             }
             Kind::NodeFiles => config.wanted_files().is_none(),
             Kind::StoreUnreachable => subject == "log",
-            Kind::HookProgram | Kind::Thread => true,
+            Kind::HookProgram | Kind::HookUnreachable | Kind::Thread => true,
             _ => false,
         });
         self.shared.set_problem(Kind::Configuration, "", config.prune_obstacle());

@@ -93,8 +93,8 @@ impl Hook {
         format!("{}{}", if status.care.is_some() { CARE } else { "" }, self.name())
     }
 
-    /// The same on all nodes that name this receiver. `None`: it waits for this agent's own signs of
-    /// life, or its files cannot be read.
+    /// The same on all nodes that name this receiver. `None`: it waits for this agent's own signs
+    /// of life, or its files cannot be read.
     fn receiver_id(&self) -> Option<[u8; 32]> {
         match self {
             _ if matches!(self.format(), Format::Heartbeat | Format::Healthchecks) => None,
@@ -364,7 +364,9 @@ async fn notify(hook: &Hook, config: &Config, shared: &Shared, status: &HookStat
         }
         let known: BTreeSet<_> =
             notified.iter().map(|it| it.trim_end_matches(UNCONFIRMED).to_owned()).collect();
-        match hook.send(&message, &Vec::from_iter(known)).await {
+        let sent = hook.send(&message, &Vec::from_iter(known)).await;
+        shared.set_problem(Kind::HookUnreachable, hook.name(), sent.is_err().then(String::new));
+        match sent {
             Ok(_) if notified == status.kinds => return true,
             Ok(None) => {}
             Ok(Some(answer)) => {
@@ -416,14 +418,15 @@ impl Receivers {
         self.0.iter().any(|(_, id)| !audience.is_left_to_others(id, &BTreeSet::from([0])))
     }
 
-    /// As other agents read them.
+    /// As other agents read them. One that this agent cannot reach is left to them.
     pub(super) fn published(&self, state: &AgentState) -> Vec<HookReceiver> {
         let published = |(name, id): &(String, [u8; 32])| {
             let memories = [name.clone(), format!("{CARE}{name}")];
             let told = memories.iter().filter_map(|name| state.notified.get(name)).flatten();
             HookReceiver { id: id.to_vec().into(), told: told.cloned().collect() }
         };
-        self.0.iter().map(published).collect()
+        let is_reached = |name: &str| state.problems.causes(Kind::HookUnreachable, name).is_empty();
+        self.0.iter().filter(|(name, _)| is_reached(name)).map(published).collect()
     }
 }
 

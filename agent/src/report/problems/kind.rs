@@ -156,6 +156,8 @@ kinds! {
     StoreUnreachable "store_unreachable" => Fact,
     /// The KMS has failed the last request.
     KmsUnreachable "kms_unreachable" => Fact,
+    /// The hook that the subject names has failed its last call.
+    HookUnreachable "hook_unreachable" => Fact,
     /// The vault keeps less than its policy promises, in the way that the subject names.
     Shortfall "shortfall" => Fact,
 
