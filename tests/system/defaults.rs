@@ -200,6 +200,7 @@ async fn only_a_server_of_another_ca_beside_a_node_with_the_stored_one_is_a_new_
         eventually(async || probe::certificates(&login, &old.endpoint()).await).await;
 
         let options = Options::new(any_etcd()).with_data_dir(&data_dir).with_tls(&pkis[own]);
+        let options = Options { name: "copy".to_owned(), ..options };
         let (rebuilt, node) = (Etcd::start_with(options).await, site.neighbour());
         node.configure_agent(&rebuilt, Login { pki: Some(&pkis[own]), ..Login::default() });
         let config = node.path("agent.yaml").display().to_string();

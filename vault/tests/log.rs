@@ -266,7 +266,7 @@ async fn an_unanswered_lease_gets_the_ttl_that_any_other_object_knows() {
 async fn an_unanswered_lease_gets_its_ttl_from_an_object_that_the_route_leaves_out() {
     let (mut vault, etcd) = started(&memory(), 5).await;
     let told = LogLease { id: 1, revision: 7, ttl_seconds: 90, ..LogLease::default() };
-    let used_leases = vec![LogLease { ttl_seconds: 3600, is_unanswered: true, ..told.clone() }];
+    let used_leases = vec![LogLease { ttl_seconds: 3600, is_unanswered: true, ..told }];
     let mut writer = begin(&mut vault, 5).await.unwrap();
     let message = LogObject { used_leases, ..LogObject::default() };
     append_with(&vault, &mut writer, &etcd, 7, message).await.unwrap();
