@@ -4,6 +4,7 @@ use crate::daemon::logged::{active, printed, put, reconfigure, write};
 use crate::daemon::running::{DEFAULTS, cluster, configure};
 use crate::first_backup::{FROM, TO, User};
 use holdfast_api::client::probe;
+use holdfast_api::etcdserverpb::MemberAddRequest;
 use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{Cluster, Etcd, Options, client_config};
@@ -170,23 +171,35 @@ async fn a_copy_needs_take_over_while_the_cluster_of_a_cron_job_shows_life() {
     }
 }
 
-/// The vault's cluster had the CA 0. A node is rebuilt, and a server at the address of the old
-/// member refuses its certificate.
+/// The vault's cluster had the CA 0. A node is rebuilt under the old member's name, and a server at
+/// that member's address refuses its certificate.
 #[tokio::test]
 async fn only_a_server_of_another_ca_beside_a_node_with_the_stored_one_is_a_new_installation() {
+    const SECOND: &str = "https://127.0.0.1:2";
+    const NEW: &str = "https://127.0.0.1:1";
+    const REFUSED: &str = "its member default answers";
+    const WAITS: &str = "a server with another CA answers";
     let pkis = [(); 3].map(|()| Arc::new(Pki::new()));
-    let cases = [(1, 0, true), (0, 0, true), (1, 2, true), (0, 2, false), (0, 2, true)];
-    for (own, shown, has_address) in cases {
-        let is_refused = (own, shown, has_address) != (0, 2, true);
+    for (own, shown, peer_url, expected) in [
+        (1, 0, Some(SECOND), REFUSED),
+        (0, 0, Some(SECOND), REFUSED),
+        (1, 2, Some(SECOND), REFUSED),
+        (0, 2, Some(SECOND), ""),
+        (0, 2, Some(NEW), WAITS),
+        // As etcd's default, which every machine has.
+        (0, 2, None, WAITS),
+    ] {
         let options = Options::new(any_etcd());
         let (mut old, site) = (Etcd::start_with(options.with_tls(&pkis[0])).await, Site::on_disk());
         write(&old.client(), [put("owner", "production", 0)]).await;
+        let add = MemberAddRequest { peer_urls: vec![SECOND.to_owned()], is_learner: true };
+        old.client().cluster().member_add(add).await.unwrap();
         site.configure_agent(&old, Login { pki: Some(&pkis[0]), ..Login::default() });
         configure(&site, &format!("controlPlane:\n  paths: [{}]\n", pkis[0].ca().display()), "");
         site.init().await;
         site.back_up().await;
         old.kill().await;
-        let peer_url = if has_address { old.peer_url() } else { "https://127.0.0.1:1".to_owned() };
+        let peer_url = peer_url.map_or_else(|| old.peer_url(), str::to_owned);
         let data_dir = site.restore("rebuilt", "3.6", &["--peer-url", &peer_url]).await;
 
         let pair = pkis[shown].server();
@@ -200,13 +213,16 @@ async fn only_a_server_of_another_ca_beside_a_node_with_the_stored_one_is_a_new_
         eventually(async || probe::certificates(&login, &old.endpoint()).await).await;
 
         let options = Options::new(any_etcd()).with_data_dir(&data_dir).with_tls(&pkis[own]);
-        let options = Options { name: "copy".to_owned(), ..options };
         let (rebuilt, node) = (Etcd::start_with(options).await, site.neighbour());
         node.configure_agent(&rebuilt, Login { pki: Some(&pkis[own]), ..Login::default() });
         let config = node.path("agent.yaml").display().to_string();
         let ran = node.run(&["backup", "--config", &config]).await;
-        let found = (ran.code, ran.err.contains("answers at"));
-        assert_eq!(found, (i32::from(is_refused), is_refused), "{own} {shown}\n{}", ran.err);
+        let found = (ran.code == 0, ran.err.contains(expected));
+        assert_eq!(found, (expected.is_empty(), true), "{own} {shown} {peer_url}\n{}", ran.err);
+
+        old.kill().await;
+        let ran = node.run(&["backup", "--config", &config]).await;
+        assert_eq!(ran.code == 0, expected != REFUSED, "only a refusal is kept\n{}", ran.err);
     }
 }
 

@@ -1,5 +1,6 @@
 //! Where a round asks whether its cluster may write to the vault, and what it does with a refusal.
 
+use super::predecessor::Sign;
 use super::recognition::Recognition;
 use super::take::{Content, Target};
 use super::{MemberSnapshot, Round, RoundError};
@@ -39,16 +40,20 @@ impl Round<'_> {
         };
         let is_newcomer = matches!(rule, Rule::Begin | Rule::UnlessAdvancing)
             && !refused.is_cluster_of(self.state.followed.as_ref());
-        let mut evidence = None;
-        if let Some(taken) = taken.filter(|_| is_newcomer) {
-            evidence = self.sign_of_predecessor(vault, taken).await?;
-        }
-        if evidence.is_none() {
-            evidence = rival::evidence_against_successor(self.context, vault, rule).await?;
-        }
+        let sign = match taken.filter(|_| is_newcomer) {
+            Some(taken) => self.sign_of_predecessor(vault, taken).await?,
+            None => Sign::Absent,
+        };
+        let evidence = match &sign {
+            Sign::Certain(evidence) => Some(evidence.clone()),
+            _ => rival::evidence_against_successor(self.context, vault, rule).await?,
+        };
         match evidence {
             Some(evidence) => {
                 Err(RoundError::StillWritten { evidence, reason: reason.into(), refused })
+            }
+            None if let Sign::Possible(doubt) = sign => {
+                Err(postponed(self.config.etcd.endpoints.join(", "), doubt))
             }
             None if matches!(rule, Rule::Begin | Rule::Confirm) => Ok(rule == Rule::Confirm),
             None => self.check_copy(vault).await.map(|_| false),

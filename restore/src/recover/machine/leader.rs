@@ -69,7 +69,7 @@ fn reachable_urls(member: &Recorded, all: &[Recorded]) -> Vec<String> {
 
 async fn occupant(login: &ClientConfig, url: &str) -> Option<Occupant> {
     connect(url).await.ok()?;
-    let client = Client::lazy(connection(login, url)).ok()?;
+    let Ok(client) = Client::lazy(connection(login, url)) else { return Some(Occupant::Closed) };
     let (member, mut request) = (&client.members()[0], tonic::Request::new(StatusRequest {}));
     // etcd refuses such a call for lack of a leader before it looks at the login.
     request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
