@@ -179,6 +179,12 @@ pub struct Config {
     /// The waiting times that the file does not set.
     #[serde(skip, default = "Timings::from_environment")]
     pub timings: Timings,
+    /// This machine's host name.
+    #[serde(skip, default = "machine::host")]
+    pub host: String,
+    /// This machine's name, on which the schedule's jitter depends.
+    #[serde(skip, default = "machine::name")]
+    pub machine: String,
     /// The file itself.
     #[serde(skip)]
     pub path: PathBuf,
@@ -298,11 +304,12 @@ impl Config {
         self.revision_log.map(|log| holdfast_policies::duration::millis(log.window))
     }
 
-    /// The schedule of rounds on `machine`. The jitter depends on the vault's address, the
+    /// The schedule of rounds on this machine. The jitter depends on the vault's address, the
     /// cluster's endpoints and the machine's name, so that agents which all ask 127.0.0.1 start at
     /// different times, too.
-    pub fn rounds(&self, machine: &str) -> Schedule {
-        let seed = format!("{}\n{}\n{machine}", self.vault.url, self.etcd.endpoints.join("\n"));
+    pub fn rounds(&self) -> Schedule {
+        let seed =
+            format!("{}\n{}\n{}", self.vault.url, self.etcd.endpoints.join("\n"), self.machine);
         let schedule = self.schedule.rounds.schedule(&self.schedule.time_zone);
         schedule
             .with_jitter(seed.as_bytes(), self.schedule.jitter)

@@ -27,8 +27,6 @@ use std::sync::Arc;
 pub struct Context {
     /// The configuration.
     pub config: Arc<Config>,
-    /// This machine's name; the schedule's jitter depends on it.
-    pub machine: Arc<str>,
     /// The world around the agent.
     pub env: Env,
     /// The metrics.
@@ -43,18 +41,18 @@ pub struct Context {
 
 impl Context {
     /// For a process that has not opened the vault yet.
-    pub fn new(config: Arc<Config>, machine: &str, env: Env, state: AgentState) -> Self {
+    pub fn new(config: Arc<Config>, env: Env, state: AgentState) -> Self {
         let metrics = Metrics::new();
         metrics.restore(&state);
         let shared = Arc::new(Shared::new(state, env.clock.clone()));
         let vault = VaultOwner::new(config.clone(), env.clone(), shared.clone());
         let receivers = Receivers::of(&config);
-        Context { config, machine: machine.into(), env, metrics, shared, vault, receivers }
+        Context { config, env, metrics, shared, vault, receivers }
     }
 
     /// The schedule of rounds on this machine.
     pub fn rounds(&self) -> Schedule {
-        self.config.rounds(&self.machine)
+        self.config.rounds()
     }
 
     /// The members that differ from the majority.

@@ -7,7 +7,7 @@ pub mod checks;
 pub mod cycle;
 pub mod drill;
 pub mod jobs;
-mod main_loop;
+pub mod main_loop;
 pub mod preflight;
 mod reclaim;
 pub mod reload;

@@ -207,7 +207,7 @@ async fn open(
 ) -> Result<(Arc<Access>, LogSpool), String> {
     let vault = context.vault.current().await.map_err(|error| error.to_string())?;
     let spool = open_spool(context, config, vault.access().cluster())?;
-    spool.drop_foreign(vault.head().log_epochs(), &machine::host());
+    spool.drop_foreign(vault.head().log_epochs(), &context.config.host);
     Ok((vault.access().clone(), spool))
 }
 

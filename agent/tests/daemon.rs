@@ -238,7 +238,7 @@ async fn a_round_is_counted_after_its_results_are_published() {
     let (_, url) = Fake::start(database(), Fault::None).await;
     std::fs::create_dir(site.path("state")).unwrap();
     let (config, state) = (Arc::new(site.config(&url, "")), AgentState::default());
-    let context = Context::new(config, "cp-1", parts().env, state);
+    let context = Context::new(config, parts().env, state);
     let (metrics, shared) = (context.metrics.clone(), context.shared.clone());
     let watching = std::thread::spawn(move || {
         let end = Instant::now() + Duration::from_secs(90);

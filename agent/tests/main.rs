@@ -10,6 +10,7 @@ mod hooks;
 mod memory;
 mod relief;
 mod same;
+mod sim;
 mod streams;
 mod support;
 mod unverified;

@@ -102,7 +102,7 @@ async fn served(address: SocketAddr, path: &str) -> String {
 fn worker(site: &Site, url: &str, drill: Arc<FakeDrill>) -> (Worker, Arc<Shared>) {
     let config = Arc::new(site.config(url, DRILL));
     let state = AgentState::load(&config.state_directory).unwrap();
-    let context = Context::new(config, "cp-1", parts().env, state);
+    let context = Context::new(config, parts().env, state);
     let shared = context.shared.clone();
     (Worker::new(context, drill, Arc::default()), shared)
 }
@@ -146,7 +146,7 @@ async fn a_failed_drill_is_remembered_until_one_passes() {
     drill.0.store(true, Ordering::Relaxed);
     second.run(Job::Drill).await;
     assert_eq!(shared.lock().state.drill_failure, None::<DrillFailure>);
-    let rounds = site.config(&url, DRILL).rounds("cp-1");
+    let rounds = site.config(&url, DRILL).rounds();
     let health = shared.lock().health().evaluate(&rounds, Timestamp::now());
     assert!(!health.page().contains("drill failed"), "{health:?}");
 }

@@ -2,8 +2,8 @@
 //! somebody runs a rewrap with the recovery key.
 
 use crate::support::fake::{Fake, Fault};
+use crate::support::kms::{KMS, Kms};
 use crate::support::{Site, database, files};
-use async_trait::async_trait;
 use holdfast_agent::config::Config;
 use holdfast_agent::context::Context;
 use holdfast_agent::daemon::cycle::Job;
@@ -13,65 +13,23 @@ use holdfast_agent::report::state::AgentState;
 use holdfast_vault::format::SystemEntropy;
 use holdfast_vault::init::VaultOptions;
 use holdfast_vault::keys::{
-    Encrypted, KeyService, KmsConfig, Providers, RecoveryKey, Sealing, ServiceError, ServiceStatus,
-    parse_encryption_config,
+    KeyService, KmsConfig, Providers, RecoveryKey, Sealing, parse_encryption_config,
 };
 use holdfast_vault::relief::reliefs;
 use holdfast_vault::vault::Vault;
 use holdfast_vault::{Store, StoreOptions};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 use tokio::sync::mpsc;
-use zeroize::Zeroizing;
 
-const KMS: &str = "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\n\
-resources:\n- resources: [\"*.*\"]\n  providers:\n  - kms: {apiVersion: v2, name: hsm, \
-endpoint: \"unix:///nowhere\"}\n";
 const ALONE: &str = "opened by the recovery key alone";
-
-/// A key service that is away while the flag is set.
-#[derive(Default)]
-struct Service(AtomicBool);
-
-impl Service {
-    fn answer<T>(&self, answer: T) -> Result<T, ServiceError> {
-        let (timeout, detail) = (Duration::from_secs(3), "no socket".to_owned());
-        let away = self.0.load(Ordering::Relaxed);
-        if away { Err(ServiceError::Unavailable { timeout, detail }) } else { Ok(answer) }
-    }
-}
-
-fn masked(bytes: &[u8]) -> Vec<u8> {
-    bytes.iter().map(|byte| byte ^ 0x5a).collect()
-}
-
-#[async_trait]
-impl KeyService for Service {
-    async fn status(&self) -> Result<ServiceStatus, ServiceError> {
-        let (version, healthz, key_id) = ("v2".into(), "ok".into(), "kek-1".into());
-        self.answer(ServiceStatus { version, healthz, key_id })
-    }
-
-    async fn encrypt(&self, _: &str, plain: &[u8]) -> Result<Encrypted, ServiceError> {
-        let (ciphertext, key_id) = (masked(plain), "kek-1".into());
-        self.answer(Encrypted { ciphertext, key_id, annotations: [].into() })
-    }
-
-    async fn decrypt(
-        &self,
-        _: &str,
-        encrypted: &Encrypted,
-    ) -> Result<Zeroizing<Vec<u8>>, ServiceError> {
-        self.answer(Zeroizing::new(masked(&encrypted.ciphertext)))
-    }
-}
 
 /// A vault that a key service and a recovery key open, and a member.
 struct Place {
     site: Site,
-    service: Arc<Service>,
+    service: Arc<Kms>,
     recovery_key: RecoveryKey,
     fake: Fake,
     url: String,
@@ -130,7 +88,7 @@ impl Place {
 
     fn worker(&self) -> (Worker, Context) {
         let state = AgentState::load(&self.site.path("state")).unwrap();
-        let context = Context::new(Arc::new(self.config()), "cp-1", self.parts().env, state);
+        let context = Context::new(Arc::new(self.config()), self.parts().env, state);
         (Worker::new(context.clone(), self.parts().drill, Arc::default()), context)
     }
 
@@ -155,7 +113,7 @@ fn texts(state: &AgentState) -> Vec<String> {
 async fn restarts_without_the_key_service_begin_one_relief_chain_an_hour() {
     let place = Place::new().await;
     place.once().await.unwrap();
-    place.service.0.store(true, Ordering::Relaxed);
+    place.service.is_down.store(true, Ordering::Relaxed);
     let alarms = place.once().await.unwrap();
     assert!(alarms.iter().any(|alarm| alarm.contains("lies in the fallback chain")), "{alarms:?}");
     let (first, streams) = (place.chains(), place.fake.streams.load(Ordering::SeqCst));
@@ -193,7 +151,7 @@ async fn restarts_without_the_key_service_begin_one_relief_chain_an_hour() {
 #[tokio::test(flavor = "multi_thread")]
 async fn locked_relief_chains_are_an_alarm_until_a_rewrap() {
     let place = Place::new().await;
-    place.service.0.store(true, Ordering::Relaxed);
+    place.service.is_down.store(true, Ordering::Relaxed);
     for _ in 0..2 {
         place.once().await.unwrap();
         for chain in place.chains() {
@@ -201,7 +159,7 @@ async fn locked_relief_chains_are_an_alarm_until_a_rewrap() {
             file.set_modified(SystemTime::now() - Duration::from_secs(3600)).unwrap();
         }
     }
-    place.service.0.store(false, Ordering::Relaxed);
+    place.service.is_down.store(false, Ordering::Relaxed);
     let alarms = place.once().await.unwrap();
     let locked = locked_chains(&alarms);
     assert!(locked.len() == 1 && locked[0].starts_with("2 fallback chains are"), "{alarms:?}");

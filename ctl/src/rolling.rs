@@ -13,7 +13,8 @@ use holdfast_api::client::Member;
 use holdfast_api::etcdserverpb::{
     DefragmentRequest, MoveLeaderRequest, RangeRequest, StatusResponse,
 };
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 

@@ -144,7 +144,9 @@ async fn a_member_that_takes_no_login_from_here_may_be_serving() {
 
 #[tokio::test]
 async fn a_copy_needs_take_over_while_the_cluster_of_a_cron_job_shows_life() {
-    for (answers, has_stored) in [(true, false), (false, true), (false, false)] {
+    let cases =
+        [(true, false, false), (true, true, true), (false, true, false), (false, false, false)];
+    for (answers, has_stored, loses_body) in cases {
         let mut production = Etcd::start(any_etcd()).await;
         let user = User::of(&production);
         write(&production.client(), [put("owner", "production", 0)]).await;
@@ -152,8 +154,15 @@ async fn a_copy_needs_take_over_while_the_cluster_of_a_cron_job_shows_life() {
         let member = "--name staging --peer-url http://127.0.0.1:2380 --data-dir staging";
         user.expect(&format!("restore {FROM} {member}"), 0, "");
         if has_stored {
+            let bodies = || {
+                let list = |folder| fs::read_dir(folder).unwrap().map(|it| it.unwrap().path());
+                Vec::from_iter(list(user.site.path("vault/c")).flat_map(|it| list(it.join("body"))))
+            };
+            let earlier = bodies();
             write(&production.client(), [put("order", "1", 0)]).await;
             user.expect(&format!("backup {TO}"), 0, "");
+            let lost = bodies().into_iter().filter(|body| loses_body && !earlier.contains(body));
+            lost.for_each(|body| fs::remove_file(body).unwrap());
         }
         let data_dir = user.site.path("staging");
         let staging = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data_dir)).await;
@@ -164,7 +173,7 @@ async fn a_copy_needs_take_over_while_the_cluster_of_a_cron_job_shows_life() {
         let backup = format!("backup --to {} --keys {}", vault.display(), keys.display());
         let other = User::of(&staging);
         if answers || has_stored {
-            other.expect(&backup, 1, if answers { "answers at" } else { "after this one was" });
+            other.expect(&backup, 1, if has_stored { "after this one was" } else { "answers at" });
             other.expect(&format!("{backup} --take-over"), 0, "");
         }
         other.expect(&backup, 0, "");
@@ -177,17 +186,15 @@ async fn a_copy_needs_take_over_while_the_cluster_of_a_cron_job_shows_life() {
 async fn only_a_server_of_another_ca_beside_a_node_with_the_stored_one_is_a_new_installation() {
     const SECOND: &str = "https://127.0.0.1:2";
     const NEW: &str = "https://127.0.0.1:1";
-    const REFUSED: &str = "its member default answers";
-    const WAITS: &str = "a server with another CA answers";
     let pkis = [(); 3].map(|()| Arc::new(Pki::new()));
-    for (own, shown, peer_url, expected) in [
-        (1, 0, Some(SECOND), REFUSED),
-        (0, 0, Some(SECOND), REFUSED),
-        (1, 2, Some(SECOND), REFUSED),
-        (0, 2, Some(SECOND), ""),
-        (0, 2, Some(NEW), WAITS),
+    for (own, shown, peer_url, is_refused) in [
+        (1, 0, Some(SECOND), true),
+        (0, 0, Some(SECOND), true),
+        (1, 2, Some(SECOND), true),
+        (0, 2, Some(SECOND), false),
+        (0, 2, Some(NEW), true),
         // As etcd's default, which every machine has.
-        (0, 2, None, WAITS),
+        (0, 2, None, true),
     ] {
         let options = Options::new(any_etcd());
         let (mut old, site) = (Etcd::start_with(options.with_tls(&pkis[0])).await, Site::on_disk());
@@ -217,12 +224,12 @@ async fn only_a_server_of_another_ca_beside_a_node_with_the_stored_one_is_a_new_
         node.configure_agent(&rebuilt, Login { pki: Some(&pkis[own]), ..Login::default() });
         let config = node.path("agent.yaml").display().to_string();
         let ran = node.run(&["backup", "--config", &config]).await;
-        let found = (ran.code == 0, ran.err.contains(expected));
-        assert_eq!(found, (expected.is_empty(), true), "{own} {shown} {peer_url}\n{}", ran.err);
+        let found = (ran.code, ran.err.contains("answers at"));
+        assert_eq!(found, (is_refused.into(), is_refused), "{own} {shown} {peer_url}\n{}", ran.err);
 
         old.kill().await;
-        let ran = node.run(&["backup", "--config", &config]).await;
-        assert_eq!(ran.code == 0, expected != REFUSED, "only a refusal is kept\n{}", ran.err);
+        let again = node.run(&["backup", "--config", &config]).await;
+        assert_eq!(again.code, ran.code, "a restart of the earlier cluster lets no copy in");
     }
 }
 

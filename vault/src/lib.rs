@@ -47,7 +47,7 @@ pub use data::{agents, files, log, reports, restorable, snapshot, status, vault}
 pub use format::keys;
 pub use maintain::{check, copy, hidden, locks, prune, rewrap, stats};
 pub use open::{init, relief};
-pub use store::{clock, ownership};
+pub use store::{blocking, clock, ownership};
 
 /// Makes an `async fn` return a boxed future. For large functions with many callers: otherwise the
 /// function and all that it awaits are compiled again for each of them, and become part of each

@@ -10,6 +10,7 @@
 mod address;
 mod archive;
 mod azure;
+pub mod blocking;
 mod budget;
 pub mod clock;
 mod connection;

@@ -107,10 +107,14 @@ impl Inspector {
     }
 
     async fn local(&mut self, listed: Vec<proto::Member>, asked: &StatusResponse) -> Local {
+        // No member of a simulation runs on this machine.
+        if self.etcd.network.is_some() {
+            return Local::default();
+        }
         let (disk, data_dir) = (self.disk.clone(), self.care.data_dir.clone());
         let id = asked.header.unwrap_or_default().member_id;
         let find = move || Local::find(&disk, data_dir, &listed, id);
-        let local = self.within(tokio::task::spawn_blocking(find)).await.unwrap_or_default();
+        let local = self.within(holdfast_vault::blocking::run(find)).await.unwrap_or_default();
         self.own_room = local.rooms.first().map(|room| (*room, asked.db_size.unsigned_abs()));
         local
     }

@@ -1,6 +1,6 @@
 //! What a configuration states about the vault, and what it leaves to the other nodes.
 
-use super::{Config, machine};
+use super::Config;
 use holdfast_vault::nodes::{Node, Settings};
 
 impl Config {
@@ -18,6 +18,6 @@ impl Config {
         settings.window = self.revision_log.filter(|_| !self.inherits_window).map(|log| log.window);
         settings.replicas = replicas.iter().map(ToString::to_string).collect();
         let state_directory = self.state_directory.display().to_string();
-        Node { id, host: machine::host(), state_directory, settings, ..Node::default() }
+        Node { id, host: self.host.clone(), state_directory, settings, ..Node::default() }
     }
 }

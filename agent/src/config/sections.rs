@@ -64,6 +64,9 @@ pub struct EtcdConfig {
     /// Keys of the v2 API, which no backup contains, are no reason for a warning.
     #[serde(default, deserialize_with = "super::values::switch")]
     pub ignore_v2_keys: bool,
+    /// `None`: this machine's sockets.
+    #[serde(skip)]
+    pub network: Option<std::sync::Arc<dyn holdfast_api::client::Network>>,
 }
 
 /// The section `vault:`.

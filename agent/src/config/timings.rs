@@ -22,7 +22,8 @@ pub struct Timings {
 }
 
 impl Timings {
-    const USUAL: Timings = Timings {
+    /// Those of every agent outside of tests.
+    pub const USUAL: Timings = Timings {
         outage_after: Duration::from_secs(30),
         handover_after: Duration::from_secs(10),
         chain_poll: Duration::from_secs(15),

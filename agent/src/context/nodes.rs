@@ -66,24 +66,26 @@ impl Context {
         if is_refused || !self.config.has_file() {
             return None;
         }
-        let mut node = self.node(&current);
         // The other nodes then depend on this one, and must soon notice if it dies.
-        let is_sole_keeper = !node.settings.replicas.is_empty()
+        let is_sole_keeper = !self.config.vault.replicas.is_empty()
             && current.nodes.read.as_ref().is_some_and(Nodes::disagree_on_replicas);
         let poll_ms = millis(self.config.timings.findings_poll);
         let renewal_ms = if is_sole_keeper { poll_ms } else { RENEWAL_MS };
-        node.contact_ms = self.env.clock.now_ms();
-        node.lease_ms = match tenure {
+        let contact_ms = self.env.clock.now_ms();
+        let lease_ms = match tenure {
             Tenure::Once => 0,
             Tenure::Running => 2 * renewal_ms + LEASE_MARGIN_MS,
             Tenure::Stopping => poll_ms,
         };
-        let is_recorded = current.nodes.written.as_ref().is_some_and(|written| {
-            written.lease_ms == node.lease_ms
-                && (0..renewal_ms).contains(&node.contact_ms.saturating_sub(written.contact_ms))
-                && (tenure == Tenure::Running || written.copied == node.copied)
+        let recent = current.nodes.written.as_ref().filter(|written| {
+            written.lease_ms == lease_ms
+                && (0..renewal_ms).contains(&contact_ms.saturating_sub(written.contact_ms))
         });
-        (!is_recorded).then_some(node)
+        if recent.is_some() && tenure == Tenure::Running {
+            return None;
+        }
+        let node = Node { contact_ms, lease_ms, ..self.node(&current) };
+        recent.is_none_or(|recent| recent.copied != node.copied).then_some(node)
     }
 
     fn node(&self, current: &CurrentState) -> Node {

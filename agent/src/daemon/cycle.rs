@@ -181,11 +181,11 @@ struct Shutdown {
 
 impl Settings {
     /// Those of a configuration on `machine`.
-    pub fn of(config: &Config, machine: &str) -> Settings {
+    pub fn of(config: &Config) -> Settings {
         let signed = |duration| SignedDuration::try_from(duration).unwrap_or(SignedDuration::MAX);
         let schedule = &config.schedule;
         Settings {
-            rounds: config.rounds(machine),
+            rounds: config.rounds(),
             drills: config.drill.as_ref().map(|drill| drill.schedule.schedule(&schedule.time_zone)),
             prune: config.prune.enabled,
             backoff: Backoff {

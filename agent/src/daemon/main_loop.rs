@@ -17,6 +17,7 @@ use crate::daemon::background::Background;
 use crate::daemon::cycle::{Action, Cycle, Ending, Event, Job};
 use crate::daemon::socket::{self, Answer, Listener, PendingRequest, Request};
 use crate::daemon::summary::RoundSummary;
+use crate::env::{Env, Thread};
 use crate::log::{LogLink, Place, Role};
 use crate::report::health::is_overdue;
 use crate::report::hooks::HookNotifier;
@@ -32,7 +33,6 @@ use sd_notify::NotifyState;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
-use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -249,7 +249,7 @@ impl Daemon {
                         Worker::new(self.context.clone(), self.drill.clone(), self.link.clone())
                     });
                     worker.request = self.in_round.iter().map(|client| client.request).max();
-                    self.running = Some(start(*job, worker));
+                    self.running = Some(start(&self.context.env, *job, worker));
                 }
                 Action::Abandon(job) => {
                     let abandon = self.running.as_mut().and_then(|running| running.abandon.take());
@@ -528,25 +528,23 @@ impl Daemon {
 }
 
 /// Starts a job on a thread of its own. It is stopped by dropping its future there.
-fn start(job: Job, mut worker: Worker) -> Running {
+fn start(env: &Env, job: Job, mut worker: Worker) -> Running {
     let (report, ended) = oneshot::channel();
     let (abandon, abandoned) = oneshot::channel();
-    let runtime = Handle::current();
-    let work = move || {
-        let outcome = runtime.block_on(async {
-            tokio::select! {
-                done = worker.run(job) => Some(done),
-                Ok(()) = abandoned => None,
-            }
-        });
+    let run = async move || {
+        let outcome = tokio::select! {
+            done = worker.run(job) => Some(done),
+            Ok(()) = abandoned => None,
+        };
         // If the loop has ended by now, nobody receives this.
         let _ = report.send(match outcome {
             Some(done) => Ended::Done(Box::new((worker, done))),
             None => Ended::Abandoned((job == Job::Drill).then(|| Box::new(worker))),
         });
     };
-    let thread = std::thread::Builder::new().name(job.to_string()).spawn(work);
-    if let Err(error) = thread {
+    let thread =
+        Thread { name: job.to_string(), on_park: None, work: Box::new(|| Box::pin(run())) };
+    if let Err(error) = (env.threads)(thread) {
         // `report` was dropped with the closure, so the loop treats this as a job that panicked.
         tracing::error!(%job, %error, "Cannot start a thread for the job.");
     }

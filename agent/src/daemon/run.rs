@@ -5,7 +5,7 @@ use crate::config::{CareConfig, Config, machine};
 use crate::context::Context;
 use crate::daemon::cycle::{Cycle, Ending, Job, Settings};
 use crate::daemon::drill::{Drill, SandboxDrill};
-use crate::daemon::main_loop::{Daemon, Signals};
+use crate::daemon::main_loop::{AgentPages, Daemon, Signals};
 use crate::daemon::reload::{self, Accepted, Reload};
 use crate::daemon::socket::{self, Answer, AskError, Request};
 use crate::env::{ConnectKms, Env};
@@ -166,18 +166,26 @@ pub async fn daemon(
 }
 
 /// A daemon with its port and its socket.
-struct Started {
+pub struct Started {
     daemon: Daemon,
     serving: Option<tokio::task::JoinHandle<()>>,
     socket: Option<socket::Listener>,
 }
 
 impl Started {
-    async fn with(config: &Config, parts: &Parts, lock: &Arc<Lock>) -> Result<Started, AgentError> {
+    /// Reads the state from the directory that `lock` holds, and opens the port and the socket.
+    ///
+    /// # Errors
+    /// See [`AgentError`].
+    pub async fn with(
+        config: &Config,
+        parts: &Parts,
+        lock: &Arc<Lock>,
+    ) -> Result<Started, AgentError> {
         let (context, guard, state) =
             prepare((config.clone(), Mode::Daemon), lock.clone(), parts.env.clone())?;
         context.resume_problems();
-        let cycle = Cycle::new(Settings::of(config, &context.machine), state.run_history());
+        let cycle = Cycle::new(Settings::of(config), state.run_history());
         let daemon = Daemon::new(context, parts.drill.clone(), parts.reload.clone(), cycle, guard);
         let mut serving = None;
         if let Some(address) = config.listen {
@@ -194,7 +202,13 @@ impl Started {
         Ok(Started { daemon, serving, socket: socket.ok() })
     }
 
-    async fn run(self, signals: &mut Signals, care: CareConfig) -> Option<Accepted> {
+    /// The content of its HTTP pages.
+    pub fn pages(&self) -> AgentPages {
+        self.daemon.pages()
+    }
+
+    /// Runs until a signal or a reload ends it, and returns the configuration to go on with.
+    pub async fn run(self, signals: &mut Signals, care: CareConfig) -> Option<Accepted> {
         let accepted = self.daemon.run(signals, self.socket, care).await;
         if let Some(serving) = self.serving {
             serving.abort();
@@ -453,7 +467,7 @@ fn prepare(
         0 => {}
         _ => state.waiting_since_ms = 0,
     }
-    let context = Context::new(Arc::new(config), &machine::name(), env, state.clone());
+    let context = Context::new(Arc::new(config), env, state.clone());
     context.metrics.read_certificates(&context.config.etcd);
     let guard = StateGuard::new(context.shared.clone(), lock);
     Ok((context, guard, state))

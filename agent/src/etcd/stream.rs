@@ -19,6 +19,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use holdfast_api::etcdserverpb::SnapshotResponse;
 use holdfast_restore::spool::{Spool, SpoolError, SpoolWriter};
+use holdfast_vault::blocking;
 use std::pin::pin;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -133,10 +134,10 @@ pub async fn receive(
     let (started, answered_ms) = (Instant::now(), LazyLock::new(|| clock.now_ms()));
     let stream = stream.inspect(|_| _ = *answered_ms);
     let (blobs, queue) = mpsc::channel(BLOBS_IN_FLIGHT);
-    let writer = tokio::task::spawn_blocking(move || Assembly::new(spool).take_all(queue));
-    let drained = drain(stream, blobs, deadlines).await;
-    // The channel is closed now, so the thread ends. Its own error is the more precise one.
-    let assembly = writer.await.map_err(|error| SourceError::Thread(error.to_string()))??;
+    let writing = Assembly::new(spool).take_all(queue);
+    let (drained, assembly) = tokio::join!(drain(stream, blobs, deadlines), writing);
+    // The writer's error is the more precise one.
+    let assembly = assembly?;
     let drained = drained?;
     let elapsed = started.elapsed();
     let (spool, sha256) = assembly.finish(&drained)?;
@@ -223,9 +224,13 @@ impl Assembly {
         Assembly { spool, hash: Context::new(&SHA256), held: Bytes::new() }
     }
 
-    fn take_all(mut self, mut queue: mpsc::Receiver<Bytes>) -> Result<Assembly, SpoolError> {
-        while let Some(blob) = queue.blocking_recv() {
-            self.take(blob)?;
+    async fn take_all(mut self, mut queue: mpsc::Receiver<Bytes>) -> Result<Assembly, SourceError> {
+        let mut blobs = Vec::new();
+        while queue.recv_many(&mut blobs, BLOBS_IN_FLIGHT).await > 0 {
+            let mut batch = std::mem::take(&mut blobs).into_iter();
+            let written =
+                blocking::run(move || batch.try_for_each(|it| self.take(it)).map(|()| self));
+            self = written.await.map_err(|error| SourceError::Thread(error.to_string()))??;
         }
         Ok(self)
     }

@@ -65,6 +65,7 @@ pub fn client_config(config: &EtcdConfig) -> Result<ClientConfig, ConnectError> 
     client.walk_timeout = config.hash_timeout;
     client.connect_timeout = config.dial_timeout;
     client.credentials.clone_from(&config.login);
+    client.network.clone_from(&config.network);
     let verified = config.ca_file.clone().map(|ca| Tls::new(Pem::File(ca)));
     if let Some(mut tls) = config.insecure_skip_tls_verify.then(Tls::unverified).or(verified) {
         if let (Some(cert), Some(key)) = (&config.cert_file, &config.key_file) {

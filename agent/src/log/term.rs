@@ -6,7 +6,6 @@ use super::recorder::Recorder;
 use super::rival::{self, Twin};
 use super::source::Source;
 use super::{Incident, Log, Role};
-use crate::config::machine;
 use crate::etcd::continuity::{Continuity, HistoryEnd};
 use crate::report::attempts::Attempts;
 use crate::report::problems::Kind;
@@ -144,7 +143,7 @@ impl Log<'_> {
             after_revision: end.revision,
             served_revision,
             window_ms: policy.window_ms.unwrap_or(millis(self.config.window)),
-            host: machine::host(),
+            host: self.context.config.host.clone(),
         };
         let writer = vault.begin_epoch(&new).await?;
         tracing::info!(

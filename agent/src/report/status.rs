@@ -9,7 +9,6 @@
 use super::health::overdue_at;
 use super::hooks::Receivers;
 use super::shared::{CurrentState, Shared};
-use crate::config::machine::host;
 use crate::vaults::damage::DamagedObject;
 use futures::future::OptionFuture;
 use holdfast_policies::duration::millis;
@@ -44,6 +43,8 @@ const LEASE_MARGIN: Duration = Duration::from_secs(15);
 /// The next scheduled jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Plan {
+    /// The agent's host name.
+    pub host: String,
     /// The next round.
     pub round: Option<Timestamp>,
     /// The next drill.
@@ -75,6 +76,7 @@ impl Plan {
     /// The part that the configuration decides, without the log.
     pub fn of(config: &crate::config::Config) -> Plan {
         Plan {
+            host: config.host.clone(),
             locked_stores: config
                 .vault
                 .locked_stores()
@@ -100,7 +102,7 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
     let log_epoch = plan.log_end.filter(|_| !plan.has_stopped).map(|((epoch, _), _)| epoch);
     let origin = Origin {
         agent: state.agent_id,
-        host: host(),
+        host: plan.host.clone(),
         found_ms: 0,
         log_epoch,
         next_run_ms: ms(plan.round),
@@ -119,7 +121,7 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
     let witness = state.witness.as_ref();
     Status {
         agent: state.agent_id,
-        host: host(),
+        host: plan.host.clone(),
         agent_version: env!("CARGO_PKG_VERSION").to_owned(),
         next_run_ms: ms(plan.round),
         overdue_ms: ms(overdue),

@@ -1,6 +1,5 @@
 //! Where a round asks whether its cluster may write to the vault, and what it does with a refusal.
 
-use super::predecessor::Sign;
 use super::recognition::Recognition;
 use super::take::{Content, Target};
 use super::{MemberSnapshot, Round, RoundError};
@@ -14,6 +13,7 @@ use holdfast_policies::duration::millis;
 use holdfast_policies::history::{self, Admission, Doubts};
 use holdfast_restore::evidence::is_refused;
 use holdfast_vault::Vault;
+use holdfast_vault::proto::Facts;
 use holdfast_vault::snapshot::{IfSuspect, Outcome, SnapshotOptions};
 
 pub(super) fn postponed(endpoint: String, reason: String) -> RoundError {
@@ -40,20 +40,16 @@ impl Round<'_> {
         };
         let is_newcomer = matches!(rule, Rule::Begin | Rule::UnlessAdvancing)
             && !refused.is_cluster_of(self.state.followed.as_ref());
-        let sign = match taken.filter(|_| is_newcomer) {
-            Some(taken) => self.sign_of_predecessor(vault, taken).await?,
-            None => Sign::Absent,
-        };
-        let evidence = match &sign {
-            Sign::Certain(evidence) => Some(evidence.clone()),
-            _ => rival::evidence_against_successor(self.context, vault, rule).await?,
-        };
+        let mut evidence = None;
+        if let Some(taken) = taken.filter(|_| is_newcomer) {
+            evidence = self.sign_of_predecessor(vault, taken).await?;
+        }
+        if evidence.is_none() {
+            evidence = rival::evidence_against_successor(self.context, vault, rule).await?;
+        }
         match evidence {
             Some(evidence) => {
                 Err(RoundError::StillWritten { evidence, reason: reason.into(), refused })
-            }
-            None if let Sign::Possible(doubt) = sign => {
-                Err(postponed(self.config.etcd.endpoints.join(", "), doubt))
             }
             None if matches!(rule, Rule::Begin | Rule::Confirm) => Ok(rule == Rule::Confirm),
             None => self.check_copy(vault).await.map(|_| false),
@@ -68,7 +64,7 @@ impl Round<'_> {
     ) -> Result<bool, RoundError> {
         Ok(!self.context.outvoted().is_empty()
             && !self.link.is_outsider()
-            && vault.newest_facts().await?.etcd_cluster_id == status.cluster_id
+            && cluster_facts(vault).await?.etcd_cluster_id == status.cluster_id
             && rival::is_lease_renewed(&self.connect().await?, vault).await?)
     }
 
@@ -82,7 +78,7 @@ impl Round<'_> {
         }
         let Target { client, choice, .. } = self.choose().await?;
         // Another cluster id begins a lineage anyway.
-        if ![0, choice.status.cluster_id].contains(&vault.newest_facts().await?.etcd_cluster_id) {
+        if ![0, choice.status.cluster_id].contains(&cluster_facts(vault).await?.etcd_cluster_id) {
             return Ok(None);
         }
         let refused = ClusterMark { is_twin: true, ..mark(vault, &choice.status) };
@@ -118,7 +114,7 @@ impl Round<'_> {
             return Ok(None);
         }
         let Target { client, choice, .. } = self.choose().await?;
-        let may_be_copy = vault.newest_facts().await?.etcd_cluster_id == choice.status.cluster_id
+        let may_be_copy = cluster_facts(vault).await?.etcd_cluster_id == choice.status.cluster_id
             && rival::is_full(&client).await
             && copy::is_possible(self.context, &client, vault).await?;
         if may_be_copy && !self.takes_over {
@@ -162,7 +158,7 @@ impl Round<'_> {
         if !is_doubted && !has_shrunk {
             return Ok(None);
         }
-        found.evidence.base.cluster_id = vault.newest_facts().await?.etcd_cluster_id;
+        found.evidence.base.cluster_id = cluster_facts(vault).await?.etcd_cluster_id;
         found.evidence.source.cluster_id = status.cluster_id;
         // Only a cluster with the vault's data is refused beside a living writer.
         let has_old_data =
@@ -260,4 +256,16 @@ impl Round<'_> {
 pub(super) fn mark(vault: &Vault, status: &MemberStatus) -> ClusterMark {
     let lineage = vault.head().lineage.clone().unwrap_or_default().lineage_id;
     ClusterMark::new(&lineage, status.cluster_id, status.raft_term)
+}
+
+/// Which cluster the vault's timeline is of: the facts of its newest snapshot that can be read.
+pub(super) async fn cluster_facts(vault: &Vault) -> Result<Facts, RoundError> {
+    let lineage = vault.head().lineage.clone().unwrap_or_default().lineage_id;
+    for entry in vault.chain().catalogue().entries().rev().filter(|it| it.lineage_id == lineage) {
+        match vault.facts(entry).await {
+            Err(error) if error.is_lost_or_unavailable() => {}
+            read => return Ok(read?),
+        }
+    }
+    Ok(Facts::default())
 }

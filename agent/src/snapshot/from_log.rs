@@ -15,13 +15,13 @@ use crate::report::problems::{Alarm, Kind};
 use crate::snapshot::audit::{AuditError, Checksums, Compacted, History, Logged, new_spool};
 use crate::stop::Stop;
 use buckets::OtherBuckets;
+use holdfast_vault::blocking;
 use holdfast_vault::format::ObjectId;
 use holdfast_vault::log::Log;
 use holdfast_vault::proto::{CatalogueEntry, Facts, HashKv};
 use holdfast_vault::snapshot::{Differences, ReadOptions};
 use holdfast_vault::{SnapshotReader, Vault};
 use std::sync::Arc;
-use tokio::task::spawn_blocking;
 
 /// The result of an audit.
 pub(super) enum Audit {
@@ -183,7 +183,7 @@ impl Round<'_> {
         revision: i64,
     ) -> Result<Compacted, AuditError> {
         let (history, spool) = (history.clone(), new_spool(self.config)?);
-        spawn_blocking(move || history.compact(revision, spool)).await?
+        blocking::run(move || history.compact(revision, spool)).await?
     }
 
     /// The checksums of a snapshot: those of the last round, or computed from the store.
@@ -197,7 +197,7 @@ impl Round<'_> {
         let options = ReadOptions { threads: 1, window_bytes: 8 << 20, verify_digest: false };
         let (stream, spool) = (reader.records(options), new_spool(self.config)?);
         let computed =
-            Arc::new(spawn_blocking(move || Checksums::of_snapshot(stream, spool)).await??);
+            Arc::new(blocking::run(move || Checksums::of_snapshot(stream, spool)).await??);
         self.checksums.replace(Some(computed.clone()));
         Ok(computed)
     }

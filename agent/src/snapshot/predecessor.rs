@@ -1,6 +1,7 @@
 //! Whether the cluster whose history a newcomer would displace still lives. Unlike the revision
 //! log, these signs also show where only cron jobs write to the vault.
 
+use super::admission::{cluster_facts, postponed};
 use super::take::MemberSnapshot;
 use super::{Round, RoundError};
 use crate::etcd::certificates::Link;
@@ -11,114 +12,80 @@ use holdfast_restore::control_plane::coverage::StoredNodes;
 use holdfast_restore::recover::leader::{self, Occupant, Occupied};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
-use holdfast_vault::proto::{CatalogueEntry, Member};
+use holdfast_vault::proto::{CatalogueEntry, Facts};
 use tokio::time::timeout;
 
-/// What shows that the earlier cluster lives.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Sign {
-    /// Nothing does.
-    Absent,
-    /// A server that may be one of its members. The backup waits until that is settled.
-    Possible(String),
-    /// The newcomer is refused until a person chooses it.
-    Certain(String),
-}
-
-/// A server at the address of a recorded member.
-struct Neighbour {
-    found: Occupied,
-    /// The newcomer's certificate is from a CA in the stored nodes' files, and this server's is not.
-    has_other_ca: bool,
-    /// The newcomer has the peer address of another recorded member, which is therefore gone. A
-    /// name proves nothing of the kind: a copy may have any name.
-    has_lost_peer: bool,
-}
-
-impl Neighbour {
-    /// A closed server with another CA is either a new installation that has yet to join, or the
-    /// earlier cluster after a change of its CA.
-    fn sign(&self, cluster_id: u64) -> Sign {
-        let Occupied { name, url, occupant } = &self.found;
-        let (name, url) = (name.escape_debug(), url.escape_debug());
-        match occupant {
-            Occupant::Cluster(Some(id)) if *id != cluster_id => Sign::Absent,
-            Occupant::Closed if self.has_other_ca && self.has_lost_peer => Sign::Absent,
-            Occupant::Closed if self.has_other_ca => Sign::Possible(format!(
-                "a server with another CA answers at {url}, where the vault's cluster had its \
-                 member {name}. Backups go on once it has joined or stopped. If it is not that \
-                 cluster, run `holdfast backup --take-over`"
-            )),
-            _ => Sign::Certain(format!("its member {name} answers at {url}")),
-        }
-    }
-}
-
 impl Round<'_> {
-    /// The strongest sign of life of the cluster that has stored the vault's newest snapshot, if
-    /// that is another one than `taken` is from.
+    /// A sign of life of the cluster that has stored the vault's newest snapshot, if that is
+    /// another one than `taken` is from.
     #[holdfast_vault::boxed(?Send)]
     pub(super) async fn sign_of_predecessor(
         &self,
         vault: &Vault,
         taken: &MemberSnapshot,
-    ) -> Result<Sign, RoundError> {
-        let (facts, own_id) = (vault.newest_facts().await?, taken.choice.status.cluster_id);
+    ) -> Result<Option<String>, RoundError> {
+        let (facts, own_id) = (cluster_facts(vault).await?, taken.choice.status.cluster_id);
         // An empty etcd that was backed up by mistake has no claim to the vault.
         let is_empty = facts.key_count == 0 && taken.restored().is_none();
         if is_empty || [0, own_id].contains(&facts.etcd_cluster_id) {
-            return Ok(Sign::Absent);
+            return Ok(None);
         }
         // What this agent has stored itself shows no other writer.
         let own = self.state.followed.as_ref().and(self.state.snapshot.as_ref());
         let newest = vault.chain().catalogue().latest();
         let newest = newest.filter(|newest| own.is_none_or(|own| own.number != newest.number));
         let moment = taken.restored().and_then(|restored| restored.moment);
-        if let Some(stored) = newest.zip(moment).and_then(stored_since) {
-            return Ok(Sign::Certain(stored));
+        match newest.zip(moment).and_then(stored_since) {
+            None => self.answering_member(vault, &facts, taken).await,
+            sign => Ok(sign),
         }
-        let neighbours = self.neighbours(vault, &facts.members, taken).await?;
-        let signs = neighbours.iter().map(|neighbour| neighbour.sign(facts.etcd_cluster_id));
-        Ok(signs.max().unwrap_or(Sign::Absent))
     }
 
-    async fn neighbours(
+    /// A closed server is the earlier cluster, perhaps with a new CA, unless two things show it to
+    /// be a new installation: this cluster has the address of another recorded member, and only
+    /// this one has the stored CA. A name shows nothing, since a copy may have any.
+    async fn answering_member(
         &self,
         vault: &Vault,
-        recorded: &[Member],
+        facts: &Facts,
         taken: &MemberSnapshot,
-    ) -> Result<Vec<Neighbour>, RoundError> {
+    ) -> Result<Option<String>, RoundError> {
         let login = client_config(&self.config.etcd)?;
-        // A new client reads the certificates again, as those of the neighbours will.
+        // A new client reads the certificates again, as those for the old addresses will.
         let client = Client::lazy(login.at(&taken.choice.endpoint))?;
-        let members = Roster::ask(client.any(), false).await.map(|it| it.members);
-        let members = members.unwrap_or_default();
+        let members = Roster::ask(client.any(), false).await?.members;
         let peers = Vec::from_iter(members.iter().flat_map(|it| it.peer_urls.clone()));
         let mut own = Vec::from_iter(members.into_iter().flat_map(|it| it.client_urls));
         own.extend(self.config.etcd.endpoints.iter().cloned());
-        let mut neighbours = Vec::new();
-        for found in leader::occupied(recorded, &own, login.tls.as_ref()).await {
-            let mut others = recorded.iter().filter(|old| old.name != found.name);
-            neighbours.push(Neighbour {
-                has_lost_peer: others.any(|old| leader::share_an_address(&peers, &old.peer_urls)),
-                has_other_ca: found.occupant == Occupant::Closed
-                    && has_other_authority(vault, &login, &own, &found.url).await,
-                found,
-            });
+        for Occupied { name, url, occupant } in leader::occupied(&facts.members, &own, &login).await
+        {
+            let mut others = facts.members.iter().filter(|old| old.name != name);
+            let is_predecessor = match occupant {
+                Occupant::Cluster(id) => id.is_none_or(|id| id == facts.etcd_cluster_id),
+                Occupant::Closed => {
+                    !others.any(|old| leader::share_an_address(&peers, &old.peer_urls))
+                        || !has_other_authority(vault, &login, &own, &url).await?
+                }
+            };
+            if is_predecessor {
+                let (name, url) = (name.escape_debug(), url.escape_debug());
+                return Ok(Some(format!("its member {name} answers at {url}")));
+            }
         }
-        Ok(neighbours)
+        Ok(None)
     }
 }
 
 /// Whether a CA among the nodes' files in the vault has issued the certificate of this cluster,
-/// which serves at `own`, and none of them has issued that of the server at `url`.
+/// which serves at `own`, and none of them has issued that of the server at `url`. What cannot be
+/// found out fails this backup only.
 async fn has_other_authority(
     vault: &Vault,
     login: &ClientConfig,
     own: &[String],
     url: &str,
-) -> bool {
-    let Ok(stored) = StoredNodes::usable(vault.chain()).await else { return false };
+) -> Result<bool, RoundError> {
+    let stored = StoredNodes::usable(vault.chain()).await?;
     let files = stored.current.iter().flat_map(|node| &node.files);
     let authorities = Vec::from_iter(files.flat_map(|file| Link::of_pem(&file.content)));
     let has_stored_issuer = async |url: &str| {
@@ -128,7 +95,16 @@ async fn has_other_authority(
         (!chain.is_empty()).then(|| chain.iter().any(is_issued))
     };
     let own = own.iter().filter(|own| own.starts_with("https:")).map(|own| has_stored_issuer(own));
-    join_all(own).await.contains(&Some(true)) && has_stored_issuer(url).await == Some(false)
+    let (is_own_stored, other) =
+        (join_all(own).await.contains(&Some(true)), has_stored_issuer(url).await);
+    match other.filter(|_| is_own_stored || stored.unreadable.is_empty()) {
+        Some(is_other_stored) => Ok(is_own_stored && !is_other_stored),
+        None => {
+            let reason = "cannot compare its CA with the nodes' files in the vault. If it is not the \
+                          vault's cluster, run `holdfast backup --take-over`";
+            Err(postponed(url.to_owned(), reason.to_owned()))
+        }
+    }
 }
 
 /// The restore may have read a replica that lagged, and its machine's clock may have been wrong. So

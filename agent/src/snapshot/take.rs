@@ -333,6 +333,6 @@ async fn scan(db: Db<Spool>, stop: Stop) -> Result<(Db<Spool>, Scan), RoundError
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ReaderError> + Send + 'static,
 ) -> Result<T, RoundError> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = holdfast_vault::blocking::run(work).await;
     done.map_err(|error| RoundError::Thread(error.to_string()))?.map_err(RoundError::Database)
 }

@@ -51,7 +51,7 @@ enum Failure {
 async fn read(context: &Context) -> Option<NodeFiles> {
     let (config, now_ms) = (context.config.clone(), context.env.clock.now_ms());
     let read = move || Some(collect(&config.wanted_files()?, now_ms));
-    let done = tokio::task::spawn_blocking(read).await;
+    let done = holdfast_vault::blocking::run(read).await;
     // Unless it has panicked, the runtime is ending.
     done.unwrap_or_else(|error| error.try_into_panic().ok().map(|it| resume_unwind(it)))
 }

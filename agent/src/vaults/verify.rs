@@ -142,7 +142,7 @@ async fn object_digest(
         }
         let end = (at + PIECE_BYTES).min(object.size_bytes);
         let piece = store.get_range(name, at..end).await.map_err(failed)?;
-        let hashed = tokio::task::spawn_blocking(move || {
+        let hashed = holdfast_vault::blocking::run(move || {
             hash.update(&piece);
             hash
         });

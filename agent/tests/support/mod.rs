@@ -1,6 +1,7 @@
 //! What the agent's tests share: an etcd, a fake member, a local vault, configurations.
 
 pub mod fake;
+pub mod kms;
 pub mod receiver;
 
 use holdfast_agent::config::Config;

@@ -107,7 +107,7 @@ where
     T: Send + 'static,
     E: From<FetchError> + Send + 'static,
 {
-    match tokio::task::spawn_blocking(work).await {
+    match holdfast_vault::blocking::run(work).await {
         Ok(done) => done,
         Err(error) => Err(FetchError::Thread(error.to_string()).into()),
     }

@@ -8,6 +8,7 @@
 mod clocked;
 mod faulty;
 mod flaky_network;
+pub mod turns;
 
 pub use clocked::Clocked;
 pub use faulty::{Fault, Faulty};

@@ -39,7 +39,7 @@ pub(super) async fn count(
         member.check("Snapshot", member.maintenance().snapshot(SnapshotRequest {}).await)?;
     let deadlines = Deadlines { stall: etcd.stall_timeout, whole: etcd.snapshot_timeout };
     let received = stream::receive(blobs, spool, deadlines, &WallClock::default()).await?;
-    tokio::task::spawn_blocking(|| tally(received.spool)).await?
+    holdfast_vault::blocking::run(|| tally(received.spool)).await?
 }
 
 fn tally(spool: Spool) -> Result<Tally, Error> {

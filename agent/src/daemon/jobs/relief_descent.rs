@@ -84,7 +84,7 @@ impl Comparisons {
 
 async fn key_space(reader: &SnapshotReader, revision: i64) -> Result<KeySpace, Failure> {
     let mut stream = reader.records(ReadOptions::default());
-    let reading = tokio::task::spawn_blocking(move || {
+    let reading = holdfast_vault::blocking::run(move || {
         let mut keys = KeySpace::at(revision);
         while let Some(record) = stream.next()? {
             let content = KeyValue::decode(record.value).unwrap_or_default();

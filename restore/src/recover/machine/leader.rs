@@ -36,9 +36,9 @@ pub enum Occupant {
 
 /// Asks the recorded members, except at the `own` client URLs. Members without a leader are left
 /// out. No password is sent, so any server certificate will do.
-pub async fn occupied(members: &[Recorded], own: &[String], tls: Option<&Tls>) -> Vec<Occupied> {
-    let tls = Tls { takes_any_server: true, ..tls.cloned().unwrap_or_else(Tls::unverified) };
-    let login = ClientConfig::new(Vec::<String>::new()).with_tls(tls);
+pub async fn occupied(members: &[Recorded], own: &[String], login: &ClientConfig) -> Vec<Occupied> {
+    let tls = Tls { takes_any_server: true, ..login.tls.clone().unwrap_or_else(Tls::unverified) };
+    let login = ClientConfig { credentials: None, ..login.clone() }.with_tls(tls);
     let is_own = |url: &String| own.iter().any(|own| host_and_port(own) == host_and_port(url));
     let urls = members.iter().take(MOST_MEMBERS).flat_map(|member| {
         reachable_urls(member, members)
@@ -68,7 +68,9 @@ fn reachable_urls(member: &Recorded, all: &[Recorded]) -> Vec<String> {
 }
 
 async fn occupant(login: &ClientConfig, url: &str) -> Option<Occupant> {
-    connect(url).await.ok()?;
+    if login.network.is_none() {
+        connect(url).await.ok()?;
+    }
     let Ok(client) = Client::lazy(connection(login, url)) else { return Some(Occupant::Closed) };
     let (member, mut request) = (&client.members()[0], tonic::Request::new(StatusRequest {}));
     // etcd refuses such a call for lack of a leader before it looks at the login.
@@ -97,7 +99,8 @@ pub async fn second_cluster(
         |old: &Recorded| share_an_address(&new.client_urls, &reachable_urls(old, members));
     members.iter().find(|old| old.name == new.name || has_address(old) || has_clients(old))?;
     let others = Vec::from_iter(members.iter().filter(|old| !has_address(old)).cloned());
-    let found = occupied(&others, &new.client_urls, tls).await;
+    let login = ClientConfig { tls: tls.cloned(), ..ClientConfig::new(Vec::<String>::new()) };
+    let found = occupied(&others, &new.client_urls, &login).await;
     let first = found.iter().min_by_key(|it| it.occupant == Occupant::Closed)?;
     let (name, url) = (first.name.escape_debug(), first.url.escape_debug());
     let (kind, state) = match first.occupant {

@@ -4,10 +4,12 @@
 //! wiped from memory when dropped.
 
 use super::error::ClientError;
+use super::network::Network;
 use super::socket;
 use std::fmt;
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
@@ -44,6 +46,8 @@ pub struct ClientConfig {
     pub keep_alive_interval: Duration,
     /// How long the answer to a ping may take. After that the connection counts as broken.
     pub keep_alive_timeout: Duration,
+    /// `None`: this machine's sockets.
+    pub network: Option<Arc<dyn Network>>,
 }
 
 impl ClientConfig {
@@ -62,6 +66,7 @@ impl ClientConfig {
             waits_for_connection: false,
             keep_alive_interval: Duration::from_secs(30),
             keep_alive_timeout: Duration::from_secs(10),
+            network: None,
         }
     }
 

@@ -3,13 +3,14 @@
 
 use super::config::{ClientConfig, Tls};
 use super::{socket, tls};
-use http::{Request, Uri, header};
+use http::{Request, Response, Uri, header};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper_util::rt::TokioIo;
 use std::io;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::task::JoinSet;
+use tonic::body::Body;
 
 /// Upstream's page has about 200 KiB.
 const MAX_PAGE_BYTES: usize = 8 << 20;
@@ -19,6 +20,11 @@ const MAX_PAGE_BYTES: usize = 8 << 20;
 /// # Errors
 /// The port does not answer, or serves only gRPC.
 pub async fn metrics(config: &ClientConfig, endpoint: &str) -> io::Result<String> {
+    if let Some(network) = &config.network {
+        let request = Request::get(format!("{endpoint}/metrics")).body(Body::empty());
+        let answer = network.send(request.map_err(io::Error::other)?).await;
+        return page(answer.map_err(io::Error::other)?).await;
+    }
     if let Some(path) = socket::path(endpoint) {
         return get_metrics(UnixStream::connect(path).await?, "localhost").await;
     }
@@ -41,7 +47,10 @@ async fn get_metrics(
     task.spawn(connection);
     let request = Request::get("/metrics").header(header::HOST, host);
     let request = request.body(Empty::<bytes::Bytes>::new()).map_err(io::Error::other)?;
-    let answer = sender.send_request(request).await.map_err(io::Error::other)?;
+    page(sender.send_request(request).await.map_err(io::Error::other)?.map(Body::new)).await
+}
+
+async fn page(answer: Response<Body>) -> io::Result<String> {
     if !answer.status().is_success() {
         return Err(io::Error::other(format!("the answer is {}", answer.status())));
     }

@@ -4,13 +4,15 @@ use super::config::ClientConfig;
 use super::error::{ClientError, chain};
 use super::fault::Fault;
 use super::identity::Identity;
+use super::network::Network;
 use super::{socket, tls};
 use http::{Request, Response, Uri};
 use std::error::Error;
+use std::sync::Arc;
 use tonic::body::Body;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, ConnectError, Status};
-use tower::{Service, ServiceExt};
+use tonic::{ConnectError, Status};
+use tower::ServiceExt;
 
 /// One endpoint and its connection, which is made at the first request and again after it broke.
 #[derive(Debug, Clone)]
@@ -19,11 +21,24 @@ pub(super) struct Route {
     pub(super) endpoint: String,
     /// Scheme and authority of its requests.
     pub(super) origin: String,
-    pub(super) channel: Channel,
+    link: Link,
     /// Why the last connection failed.
     pub(super) fault: Fault,
     /// `None`: any member may answer.
     pub(super) identity: Option<Identity>,
+}
+
+#[derive(Debug, Clone)]
+enum Link {
+    Socket(Channel),
+    Network(Arc<dyn Network>),
+}
+
+impl Route {
+    /// The same connection, on which only this member may answer.
+    pub(super) fn only(&self, identity: Identity) -> Route {
+        Route { identity: Some(identity), ..self.clone() }
+    }
 }
 
 /// Prepares the connection to a normalised endpoint. It is made when it is first used.
@@ -36,12 +51,17 @@ pub(super) fn connect(
     let origin = if socket.is_some() { socket::ORIGIN.to_owned() } else { endpoint.clone() };
     let prepared = prepare(&origin, config)?;
     let fault = Fault::default();
-    let channel = match (socket, tls) {
-        (Some(path), _) => prepared.connect_with_connector_lazy(socket::connector(path)),
-        (None, Some(tls)) => prepared.connect_with_connector_lazy(tls.recording_to(&fault)),
-        (None, None) => prepared.connect_with_connector_lazy(tls::PlainConnector(fault.clone())),
+    let link = match (&config.network, socket, tls) {
+        (Some(network), ..) => Link::Network(network.clone()),
+        (_, Some(path), _) => {
+            Link::Socket(prepared.connect_with_connector_lazy(socket::connector(path)))
+        }
+        (.., Some(tls)) => {
+            Link::Socket(prepared.connect_with_connector_lazy(tls.recording_to(&fault)))
+        }
+        _ => Link::Socket(prepared.connect_with_connector_lazy(tls::PlainConnector(fault.clone()))),
     };
-    Ok(Route { endpoint, origin, channel, fault, identity: None })
+    Ok(Route { endpoint, origin, link, fault, identity: None })
 }
 
 /// tonic's endpoint with our settings.
@@ -77,20 +97,22 @@ pub(super) async fn send(
     mut request: Request<Body>,
 ) -> Result<Response<Body>, Failure> {
     retarget(&mut request, &route.origin);
-    let answer = match route.channel.clone().ready_oneshot().await {
-        Ok(mut channel) => channel.call(request).await,
-        Err(error) => Err(error),
+    let answer = match &route.link {
+        Link::Socket(channel) => channel.clone().oneshot(request).await.map_err(|error| {
+            let unexplained =
+                || Status::unavailable(format!("{}: {}", route.endpoint, chain(&error)));
+            let status = route.fault.status(&route.endpoint).unwrap_or_else(unexplained);
+            Failure { not_sent: is_connect(&error), status }
+        }),
+        Link::Network(network) => {
+            network.send(request).await.map_err(|status| Failure { not_sent: true, status })
+        }
     };
     let checked = |body| match route.identity {
         Some(identity) => identity.checking(body),
         None => body,
     };
-    answer.map(|answer| answer.map(checked)).map_err(|error| {
-        let unexplained =
-            || Status::new(Code::Unavailable, format!("{}: {}", route.endpoint, chain(&error)));
-        let status = route.fault.status(&route.endpoint).unwrap_or_else(unexplained);
-        Failure { not_sent: is_connect(&error), status }
-    })
+    answer.map(|answer| answer.map(checked))
 }
 
 /// Sets the request's real server. The stubs fill in a placeholder, and the channel replaces only

@@ -95,7 +95,7 @@ impl Transport {
 
     /// The same connections, on which only this member may answer.
     pub(super) fn only(&self, identity: Identity) -> Transport {
-        let pinned = |route: &Route| Route { identity: Some(identity), ..route.clone() };
+        let pinned = |route: &Route| route.only(identity);
         Transport::new(self.routes.iter().map(pinned).collect(), self.login.clone(), self.deadlines)
     }
 

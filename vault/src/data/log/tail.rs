@@ -300,8 +300,10 @@ impl TailRecords {
 
     pub(crate) fn next(&mut self) -> Result<Option<Record<'_>>, SnapshotError> {
         while self.next == self.records.len() {
-            let Some((_, records)) =
-                self.runtime.block_on(self.cursor.next_records(self.tail.through))?
+            let Some((_, records)) = crate::store::blocking::wait(
+                &self.runtime,
+                self.cursor.next_records(self.tail.through),
+            )?
             else {
                 return self.tail.check_reached(&self.cursor).map(|()| None);
             };

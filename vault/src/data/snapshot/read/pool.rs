@@ -158,7 +158,7 @@ impl RecordStream {
     /// Makes a new plan after an object was missing, and goes on with that.
     fn replan(&mut self, error: SnapshotError) -> Result<(), SnapshotError> {
         let Some(runtime) = self.runtime.clone() else { return Err(error) };
-        let reader = runtime.block_on(self.progress.replan(error))?;
+        let reader = crate::store::blocking::wait(&runtime, self.progress.replan(error))?;
         self.stop();
         let _inside = runtime.enter();
         (self.shared, self.threads) = Shared::start(&reader, reader.frames.clone(), self.options);

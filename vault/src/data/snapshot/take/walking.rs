@@ -166,7 +166,7 @@ pub(in crate::data::snapshot) async fn compute<T: Send + 'static>(
     if inline {
         return Ok(work());
     }
-    tokio::task::spawn_blocking(work).await.map_err(|error| SnapshotError::Base {
+    crate::store::blocking::run(work).await.map_err(|error| SnapshotError::Base {
         detail: format!("the thread that compares records failed: {error}"),
     })
 }

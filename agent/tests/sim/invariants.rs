@@ -1,0 +1,304 @@
+//! What must hold after each step:
+//!
+//! 1. Every state that is called restorable is one that etcd had.
+//! 2. While the status is good, the recovery point is kept.
+//! 3. Each problem has a present cause, and ends after it.
+//! 4. A duty stops only while something that it needs is down.
+//! 5. When the faults end, backups resume without a person, unless two histories compete.
+
+use super::dice::Dice;
+use super::history::History;
+use super::plan::{END, Fault, Outage, Plan, REPLICA, Step, VAULT};
+use super::world::{PERSON, World};
+use super::{Violation, judge, lock};
+use bytes::Bytes;
+use holdfast_agent::report::http::Pages;
+use holdfast_agent::report::problems::Kind;
+use holdfast_vault::clock::Clock;
+use holdfast_vault::restorable::{Restorable, Scope};
+
+/// The seconds between two looks at the agents' pages, and at the stores.
+const PAGES_EVERY: u64 = 20;
+const STORES_EVERY: u64 = 100;
+/// The age at which the log is overdue, and the time to notice that.
+const RECOVERY_POINT: u64 = 180 + 30;
+/// A duty works again within this time, also if a request has hung.
+const RESUMES: u64 = 180;
+/// The same for what needs the next scheduled backup.
+const NEXT_BACKUP: u64 = 600 + 60 + RESUMES;
+
+/// What the checks remember.
+pub(super) struct Seen {
+    dice: Dice,
+    /// For each store, when its newest state was last one of the present cluster.
+    own: [u64; 2],
+    /// The vault's newest snapshot, and since when.
+    snapshot: (u64, u64),
+    /// Revisions that the vault's log has reached, with their timelines.
+    logged: Vec<(Bytes, i64)>,
+    /// When etcd last had room.
+    had_room: u64,
+}
+
+impl Seen {
+    pub(super) fn new(plan: &Plan) -> Seen {
+        Seen {
+            dice: Dice::new(plan.seed + (1 << 60)),
+            own: [0; 2],
+            snapshot: (0, 0),
+            logged: Vec::new(),
+            had_room: 0,
+        }
+    }
+}
+
+fn require(holds: bool, what: &str, detail: impl FnOnce() -> String) -> Result<(), Violation> {
+    if holds { Ok(()) } else { Err(Violation { what: what.to_owned(), detail: detail() }) }
+}
+
+/// For how many seconds after its end a fault explains a node's problem.
+fn explains(fault: Fault, kind: Kind, node: usize) -> Option<u64> {
+    let is_down = |store| fault.outage(store, node).is_some();
+    let is_etcd = matches!(fault, Fault::EtcdDown(_)) || fault.forks();
+    let is_loss = matches!(fault, Fault::LostObject(..));
+    let is_clock = matches!(fault, Fault::ClockJump(..));
+    let is_vault = is_down(VAULT) || fault == Fault::KmsDown;
+    let (is_cause, lasts) = match kind {
+        // Only a backup ends these.
+        _ if is_loss || fault.forks() => (kind != Kind::Thread, 2 * NEXT_BACKUP),
+        Kind::LogUpload => (is_down(VAULT), RESUMES),
+        Kind::LogWatch => (is_etcd, RESUMES),
+        Kind::LogChain | Kind::LogStart => (is_vault, RESUMES),
+        Kind::LogTakeover => (is_vault || is_etcd, RESUMES),
+        Kind::ReplicaCopy => (is_vault || is_down(REPLICA), RESUMES),
+        Kind::ReplicaLog | Kind::ReplicaLoss => (is_down(VAULT) || is_down(REPLICA), RESUMES),
+        Kind::ClockSkew => (is_clock, NEXT_BACKUP),
+        Kind::BackupFailed => (is_vault || is_etcd || is_clock, RESUMES),
+        Kind::Overdue => (is_clock, NEXT_BACKUP),
+        Kind::LogIncident => (matches!(fault, Fault::Compact | Fault::NoSpace), 2 * NEXT_BACKUP),
+        _ => (false, 0),
+    };
+    is_cause.then_some(lasts)
+}
+
+impl World<'_> {
+    pub(super) async fn check(&mut self, now: u64, is_step: bool) -> Result<(), Violation> {
+        let at = |Violation { what, detail }| Violation {
+            what,
+            detail: format!("at {now} s, {detail}"),
+        };
+        if is_step || now.is_multiple_of(PAGES_EVERY) {
+            self.check_problems(now).and_then(|()| self.check_reclaim(now)).map_err(at)?;
+        }
+        if now > 0 && (is_step || now.is_multiple_of(STORES_EVERY)) {
+            Box::pin(self.check_stores(now)).await.map_err(at)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn all_are_healthy(&self) -> bool {
+        self.nodes.iter().flat_map(|node| &node.process).all(|process| process.pages.health().0)
+    }
+
+    /// Whether two histories may compete, or a person has only just chosen one.
+    fn waits_for_person(&self, now: u64, window: u64) -> bool {
+        let has_begun =
+            self.plan.faults(now, END).any(|it| matches!(it, Fault::Rollback(_) | Fault::Clone));
+        has_begun && now <= PERSON + window
+    }
+
+    fn check_problems(&self, now: u64) -> Result<(), Violation> {
+        for (node, process) in
+            self.nodes.iter().filter_map(|it| Some((it.number, it.process.as_ref()?)))
+        {
+            let (is_ok, page) = process.pages.health();
+            self.outside.trace.add(is_ok);
+            let is_refused = |Step(fault, at, lasts): &Step| {
+                fault.outage(VAULT, node) == Some(Outage::Refuses)
+                    && (at + RESUMES..at + lasts).contains(&now)
+            };
+            let is_cut_off = process.started.elapsed().as_secs() > RESUMES
+                && self.plan.steps.iter().any(is_refused);
+            if is_ok && !is_cut_off {
+                continue;
+            }
+            let metrics = process.pages.metrics().unwrap();
+            let is_shown = !is_cut_off || metrics.contains("\nholdfast_store_reachable 0");
+            require(is_shown, "the store counts as reachable", || format!("for agent {node}"))?;
+            for kind in Kind::ALL {
+                let label = format!("problems{{kind=\"{}\"}} ", kind.name());
+                if metrics.split_once(&label).is_none_or(|(_, count)| count.starts_with('0')) {
+                    continue;
+                }
+                // Any other fault may have kept the agent from ending it.
+                let has_cause = self.plan.faults(now, END).any(|fault| {
+                    explains(fault, *kind, node).is_some_and(|lasts| {
+                        !self.is_quiet(now, lasts, |_| true) || self.waits_for_person(now, lasts)
+                    })
+                });
+                let what = format!("the problem {} has no cause", kind.name());
+                require(has_cause, &what, || format!("agent {node} says: {page}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn is_quiet(&self, now: u64, window: u64, disturbs: impl Fn(Fault) -> bool) -> bool {
+        !self.plan.faults(now, window).any(disturbs)
+    }
+
+    /// Whether some agent has had all that it needs to write to a store, for so many seconds.
+    fn can_write(&self, now: u64, window: u64, store: usize) -> bool {
+        let is_able = |node| {
+            let is_away =
+                |fault: Fault| fault.stops() == Some(node) || fault.outage(VAULT, node).is_some();
+            // Only an agent that was there before the KMS failed has the keys.
+            let lacks_keys = !self.is_quiet(now, window, |fault| fault == Fault::KmsDown)
+                && !self.is_quiet(now, END, is_away);
+            !lacks_keys
+                && self.is_quiet(now, window, |fault| {
+                    fault.stops() == Some(node)
+                        || fault.outage(store, node).is_some()
+                        || fault.stops_member(node)
+                })
+        };
+        let members = 0..lock(&self.etcd).started_ms.len();
+        let up = members
+            .clone()
+            .filter(|it| self.is_quiet(now, window, |fault| fault.stops_member(*it)));
+        // A loss or a gap is mended by a backup, which needs the vault.
+        let needs_backup = |fault: Fault| matches!(fault, Fault::LostObject(..) | Fault::Restore);
+        up.count() * 2 > members.len()
+            && now >= window
+            && (0..self.nodes.len()).any(is_able)
+            && self.is_quiet(now, window.max(NEXT_BACKUP), needs_backup)
+            && !self.waits_for_person(now, window)
+    }
+
+    fn check_reclaim(&mut self, now: u64) -> Result<(), Violation> {
+        // The pause after a failed attempt grows up to ten minutes.
+        let window = 600 + RESUMES;
+        if !lock(&self.etcd).disk.is_full {
+            self.seen.had_room = now;
+        }
+        let is_possible = self.can_write(now, window, VAULT)
+            && self
+                .is_quiet(now, window, |fault| !matches!(fault, Fault::KmsDown | Fault::Compact));
+        let since = self.seen.had_room;
+        require(!is_possible || now <= since + window, "etcd stays full", || {
+            format!("since {since} s")
+        })
+    }
+
+    fn check_state(&self, restored: &History) -> Result<(), Violation> {
+        require(
+            self.has_had(restored.state()),
+            "a restore gives a state that etcd never had",
+            || format!("revision {}", restored.revision),
+        )
+    }
+
+    fn has_had_fault(&self, now: u64, is_meant: impl Fn(Fault) -> bool) -> bool {
+        !self.is_quiet(now, END, is_meant)
+    }
+
+    /// Restores two states of a store. Gives for how many seconds it has lacked something that etcd
+    /// has acknowledged.
+    async fn exposure(&mut self, now: u64, store: usize) -> Result<u64, Violation> {
+        let has_lost = self.has_had_fault(now, |fault| matches!(fault, Fault::LostObject(..)));
+        let (mut newest, mut claimed_ms) = (None, None);
+        if let Ok(mut vault) = self.outside.open(store).await
+            && let Ok(stored) = Restorable::of(vault.chain(), Scope::All).await
+        {
+            match judge::any(&mut vault, &stored, &mut self.seen.dice).await {
+                Ok(any) => any.iter().try_for_each(|any| self.check_state(any))?,
+                Err(error) => require(has_lost, "a restorable state fails", || error.to_string())?,
+            }
+            newest = judge::newest(&mut vault).await.ok();
+            newest.iter().try_for_each(|newest| self.check_state(newest))?;
+            let point = stored.recovery_point();
+            claimed_ms =
+                point.filter(|it| newest.as_ref().is_some_and(|own| own.revision == it.revision));
+            if store == VAULT && !has_lost {
+                self.check_window(&stored)?;
+            }
+        }
+        let (etcd, newest) = (lock(&self.etcd), newest.map(|newest| newest.state()));
+        let Some(place) = etcd.states.iter().position(|it| Some(it.1) == newest) else {
+            return Ok((now - self.seen.own[store]).min(etcd.states[0].0.elapsed().as_secs()));
+        };
+        self.seen.own[store] = now;
+        let Some(lacks) = etcd.states.get(place + 1).map(|(since, _)| since.elapsed()) else {
+            return Ok(0);
+        };
+        let lacked_ms = self.outside.clock.now_ms() - i64::try_from(lacks.as_millis()).unwrap();
+        let is_true = claimed_ms.is_none_or(|claimed| claimed.time_ms <= lacked_ms)
+            || self
+                .has_had_fault(now, |fault| matches!(fault, Fault::ClockJump(..)) || fault.forks());
+        require(is_true, "the recovery point is too late", || {
+            format!("{claimed_ms:?}, {lacked_ms}")
+        })?;
+        Ok(lacks.as_secs())
+    }
+
+    /// What the log has reached once stays restorable, since no run is as long as its window.
+    fn check_window(&mut self, stored: &Restorable) -> Result<(), Violation> {
+        let intervals = stored.intervals();
+        for (lineage, revision) in &self.seen.logged {
+            let mut own = intervals.iter().filter(|interval| interval.lineage == lineage);
+            let is_kept = own.any(|interval| (interval.first..=interval.last).contains(revision));
+            require(is_kept, "a revision has left the window", || {
+                format!("{revision}: {intervals:?}")
+            })?;
+        }
+        let logged = stored.newest.iter().filter(|span| span.route.through > span.base.revision);
+        self.seen.logged.extend(logged.map(|it| (it.base.lineage_id.clone(), it.route.through)));
+        Ok(())
+    }
+
+    async fn check_stores(&mut self, now: u64) -> Result<(), Violation> {
+        let mut exposures = Vec::new();
+        for store in 0..self.outside.stores.len() {
+            let exposure = self.exposure(now, store).await?;
+            let what =
+                ["the log to the vault has stopped", "the log to the replica has stopped"][store];
+            require(exposure <= 60 || !self.can_write(now, RESUMES, store), what, || {
+                format!("{exposure} s")
+            })?;
+            exposures.push(exposure);
+        }
+        self.outside.trace.add(&exposures);
+        let lags = || format!("the stores lag by {exposures:?} s");
+        let mut running = self.nodes.iter().flat_map(|node| &node.process);
+        let is_watched =
+            running.any(|process| process.started.elapsed().as_secs() > RECOVERY_POINT);
+        // The agent looks for silent losses every five minutes.
+        let is_hidden =
+            !self.is_quiet(now, 300 + RESUMES, |it| matches!(it, Fault::LostObject(..)));
+        let is_kept = exposures[VAULT] <= RECOVERY_POINT || is_hidden;
+        require(is_kept || !is_watched || !self.all_are_healthy(), "/healthz is wrongly ok", lags)?;
+
+        let Ok(vault) = self.outside.open(VAULT).await else {
+            return require(now < END, "the vault does not open", String::new);
+        };
+        let newest = vault.chain().catalogue().latest().map_or(0, |latest| latest.number);
+        if newest != self.seen.snapshot.0 {
+            self.seen.snapshot = (newest, now);
+        }
+        let since = self.seen.snapshot.1;
+        let is_recent = now <= since + NEXT_BACKUP || !self.can_write(now, NEXT_BACKUP, VAULT);
+        require(is_recent, "backups have stopped", || format!("since {since} s"))?;
+        // The vault cannot know which of two clusters counts.
+        let is_kept = is_kept || self.waits_for_person(now, RESUMES);
+        if is_kept && now < END {
+            return Ok(());
+        }
+        let mut status = self.outside.status(&vault).await;
+        require(is_kept || !status.is_empty(), "status is wrongly ok", lags)?;
+        // Nothing brings a lost part of the log back.
+        if self.has_had_fault(now, |fault| matches!(fault, Fault::LostObject(..))) {
+            status.retain(|problem| !problem.contains("cannot restore all of its window"));
+        }
+        require(now < END || status.is_empty(), "status stays bad", || status.join("; "))
+    }
+}

@@ -1,0 +1,189 @@
+//! What happens in one run: the agents, and the faults with their times. Pure.
+
+use super::dice::Dice;
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+
+/// The faults begin within these seconds.
+const STORM: Range<u64> = 60..1500;
+/// All of them have ended by this second.
+pub(super) const CALM: u64 = 2100;
+/// The length of a run.
+pub(super) const END: u64 = 3900;
+
+/// The numbers of the stores.
+pub(super) const VAULT: usize = 0;
+pub(super) const REPLICA: usize = 1;
+
+/// How a store fails.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Outage {
+    Refuses,
+    Hangs,
+    /// It loses some requests and answers, and carries out some writes late.
+    Flaky,
+}
+
+/// A number is that of a node, unless it says otherwise. `None` means all nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Fault {
+    /// The agent is killed, and starts again at the end.
+    Crash(usize),
+    /// It gets SIGTERM.
+    Stop(usize),
+    /// It is killed, and starts with an empty state directory.
+    LostDisk(usize),
+    /// It is killed, and starts with its state directory as of so many seconds earlier.
+    OldDisk(usize, u64),
+    /// The store with this number fails.
+    StoreDown(usize, Option<usize>, Outage),
+    /// That store loses one of the objects with this in their names, counted from the newest.
+    LostObject(usize, Object, usize),
+    KmsDown,
+    /// The node's clock is wrong by so many seconds.
+    ClockJump(usize, i64),
+    EtcdDown(Option<usize>),
+    Compact,
+    /// Fragmentation fills etcd.
+    NoSpace,
+    /// etcd stops, and all members start on disks that are so many seconds old.
+    Rollback(u64),
+    /// etcd is lost, and at the end Holdfast restores it at the same addresses.
+    Restore,
+    /// A copy of etcd's disks runs in a network of its own, with an agent for the same vault.
+    Clone,
+}
+
+/// A kind of object in a store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Object {
+    Commit,
+    Snapshot,
+    Log,
+    Any,
+}
+
+/// A fault, its first second, and for how many it lasts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Step(pub(super) Fault, pub(super) u64, pub(super) u64);
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Plan {
+    pub(super) seed: u64,
+    /// Each has an agent. Two agents have three members.
+    pub(super) nodes: usize,
+    pub(super) has_replica: bool,
+    pub(super) steps: Vec<Step>,
+}
+
+impl Fault {
+    /// The node whose agent it keeps from running.
+    pub(super) fn stops(self) -> Option<usize> {
+        match self {
+            Fault::Crash(node) | Fault::Stop(node) => Some(node),
+            Fault::LostDisk(node) | Fault::OldDisk(node, _) => Some(node),
+            _ => None,
+        }
+    }
+
+    pub(super) fn stops_member(self, member: usize) -> bool {
+        match self {
+            Fault::EtcdDown(which) => which.is_none_or(|which| which == member),
+            _ => matches!(self, Fault::Rollback(_) | Fault::Restore),
+        }
+    }
+
+    /// How it makes a store fail for a node.
+    pub(super) fn outage(self, store: usize, node: usize) -> Option<Outage> {
+        let Fault::StoreDown(down, which, outage) = self else { return None };
+        (down == store && which.is_none_or(|which| which == node)).then_some(outage)
+    }
+
+    /// Whether etcd has another history afterwards, or beside it.
+    pub(super) fn forks(self) -> bool {
+        matches!(self, Fault::Rollback(_) | Fault::Restore | Fault::Clone)
+    }
+
+    fn draw(dice: &mut Dice, nodes: usize, stores: usize) -> Fault {
+        let (node, store) = (dice.index(nodes), dice.index(stores));
+        let some = dice.pick(&[None, Some(node)]);
+        let (age, place) = (dice.pick(&[20, 200, 900]), dice.pick(&[0, 0, 1, 2, 7]));
+        let outage = dice.pick(&[Outage::Refuses, Outage::Hangs, Outage::Flaky]);
+        let object = dice.pick(&[Object::Commit, Object::Snapshot, Object::Log, Object::Any]);
+        let jump = dice.pick(&[30, 1200, 86_400, 400 * 86_400]) * dice.pick(&[1, -1]);
+        dice.pick(&[
+            Fault::Crash(node),
+            Fault::Crash(node),
+            Fault::Stop(node),
+            Fault::LostDisk(node),
+            Fault::OldDisk(node, age),
+            Fault::StoreDown(store, some, outage),
+            Fault::StoreDown(VAULT, some, outage),
+            Fault::LostObject(store, object, place),
+            Fault::KmsDown,
+            Fault::ClockJump(node, jump),
+            Fault::EtcdDown(some),
+            Fault::Compact,
+            Fault::Compact,
+            Fault::NoSpace,
+            Fault::Rollback(age),
+            Fault::Restore,
+            Fault::Clone,
+        ])
+    }
+}
+
+impl Plan {
+    /// Most faults begin near another one, so that they overlap.
+    pub(super) fn draw(seed: u64) -> Plan {
+        let dice = &mut Dice::new(seed);
+        let (nodes, has_replica) = (1 + dice.index(3), dice.pick(&[false, true]));
+        let mut steps = Vec::<Step>::new();
+        for _ in 0..=dice.below(7) {
+            let fault = Fault::draw(dice, nodes, 1 + usize::from(has_replica));
+            let anywhere = STORM.start + dice.below(STORM.end - STORM.start);
+            let near = steps.last().map(|Step(_, at, lasts)| at + dice.below(lasts + 10));
+            let at = near.filter(|at| *at < STORM.end && dice.below(3) > 0).unwrap_or(anywhere);
+            let lasts = match fault {
+                Fault::LostObject(..) | Fault::Compact | Fault::NoSpace => 0,
+                _ => dice.pick(&[1, 8, 45, 200, CALM - STORM.end]),
+            };
+            steps.push(Step(fault, at, lasts));
+        }
+        steps.sort_by_key(|step| step.1);
+        Plan { seed, nodes, has_replica, steps }
+    }
+
+    /// The faults that have lasted at some time in the `window` of seconds up to `now`.
+    pub(super) fn faults(&self, now: u64, window: u64) -> impl Iterator<Item = Fault> + '_ {
+        let is_near = move |Step(_, at, lasts): &&Step| *at <= now && now <= at + lasts + window;
+        self.steps.iter().filter(is_near).map(|step| step.0)
+    }
+
+    /// The plans with one thing less.
+    pub(super) fn smaller(&self) -> Vec<Plan> {
+        let without = |place| {
+            let mut plan = self.clone();
+            plan.steps.remove(place);
+            plan
+        };
+        let mut plans = Vec::from_iter((0..self.steps.len()).map(without));
+        plans.extend(self.has_replica.then(|| Plan { has_replica: false, ..self.clone() }));
+        plans.extend((self.nodes > 1).then(|| Plan { nodes: self.nodes - 1, ..self.clone() }));
+        plans
+    }
+}
+
+impl std::fmt::Display for Plan {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&serde_json::to_string(self).unwrap())
+    }
+}
+
+impl std::str::FromStr for Plan {
+    type Err = serde_json::Error;
+
+    fn from_str(text: &str) -> Result<Plan, Self::Err> {
+        serde_json::from_str(text)
+    }
+}

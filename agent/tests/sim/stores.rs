@@ -1,0 +1,94 @@
+//! A store, as one process reaches it.
+
+use super::Trace;
+use super::plan::Outage;
+use async_trait::async_trait;
+use futures::stream::BoxStream;
+use holdfast_vault::store::faults::{FlakyNetwork, FlakyNetworkOptions, turns};
+use object_store::path::Path;
+use object_store::{
+    CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
+    PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+};
+use std::sync::Arc;
+
+/// One process's connection to a store.
+#[derive(Debug)]
+pub(super) struct Line {
+    store: Arc<dyn ObjectStore>,
+    network: FlakyNetwork,
+    trace: Trace,
+}
+
+impl Line {
+    pub(super) fn new(store: &Arc<dyn ObjectStore>, trace: &Trace, seed: u64) -> Line {
+        let network = FlakyNetwork::new(store.clone(), FlakyNetworkOptions::RELIABLE, seed);
+        Line { store: store.clone(), network, trace: trace.clone() }
+    }
+
+    pub(super) fn set(&self, outage: Option<Outage>) {
+        let sound = FlakyNetworkOptions { delay_ms: 20, ..FlakyNetworkOptions::RELIABLE };
+        let down = FlakyNetworkOptions { lose_request: 1000, lose_answer: 1000, ..sound };
+        self.network.set(match outage {
+            None => sound,
+            Some(Outage::Refuses) => down,
+            Some(Outage::Hangs) => FlakyNetworkOptions { delay_ms: 60_000, ..down },
+            Some(Outage::Flaky) => {
+                FlakyNetworkOptions { lose_request: 200, lose_answer: 200, late: 200, ..sound }
+            }
+        });
+    }
+
+    /// The threads that read a snapshot's frames take no turns, so they get their answers at once.
+    fn to(&self, request: impl std::hash::Hash) -> &dyn ObjectStore {
+        if !turns::has_turn() {
+            return &self.store;
+        }
+        self.trace.add(request);
+        &self.network
+    }
+}
+
+impl std::fmt::Display for Line {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.store.fmt(f)
+    }
+}
+
+#[async_trait]
+impl ObjectStore for Line {
+    async fn put_opts(&self, to: &Path, bytes: PutPayload, how: PutOptions) -> Result<PutResult> {
+        self.to(("put", to)).put_opts(to, bytes, how).await
+    }
+
+    async fn put_multipart_opts(
+        &self,
+        to: &Path,
+        how: PutMultipartOptions,
+    ) -> Result<Box<dyn MultipartUpload>> {
+        self.to(("upload", to)).put_multipart_opts(to, how).await
+    }
+
+    async fn get_opts(&self, from: &Path, how: GetOptions) -> Result<GetResult> {
+        self.to(("get", from)).get_opts(from, how).await
+    }
+
+    fn delete_stream(
+        &self,
+        names: BoxStream<'static, Result<Path>>,
+    ) -> BoxStream<'static, Result<Path>> {
+        self.to("delete").delete_stream(names)
+    }
+
+    fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        self.to(("list", prefix)).list(prefix)
+    }
+
+    async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
+        self.to(("folders", prefix)).list_with_delimiter(prefix).await
+    }
+
+    async fn copy_opts(&self, from: &Path, to: &Path, how: CopyOptions) -> Result<()> {
+        self.to(("copy", to)).copy_opts(from, to, how).await
+    }
+}
