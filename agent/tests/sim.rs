@@ -16,6 +16,7 @@ mod invariants;
 mod judge;
 mod node;
 mod plan;
+mod receiver;
 mod stores;
 mod world;
 

@@ -45,6 +45,9 @@ pub struct HooksConfig {
     /// Set: hooks are told when a namespace, a definition, or this many objects are deleted.
     #[serde(default)]
     pub deletions: Option<u32>,
+    /// `None`: this machine's sockets.
+    #[serde(skip)]
+    pub network: Option<std::sync::Arc<dyn holdfast_api::client::Network>>,
     /// Further webhooks.
     #[serde(default, deserialize_with = "super::values::or_default")]
     pub receivers: Vec<Receiver>,

@@ -75,8 +75,13 @@ enum Hook {
 impl Hook {
     fn all(config: &HooksConfig) -> Vec<Hook> {
         let receivers = config.webhooks().into_iter().chain(config.heartbeat());
-        let webhooks =
-            receivers.map(|receiver| Hook::Webhook(Webhook { receiver, timeout: config.timeout }));
+        let webhooks = receivers.map(|receiver| {
+            Hook::Webhook(Webhook {
+                receiver,
+                timeout: config.timeout,
+                network: config.network.clone(),
+            })
+        });
         webhooks.chain(CommandHook::of(config).map(Hook::Command)).collect()
     }
 

@@ -107,6 +107,10 @@ impl Etcd {
             (vec![QUOTA_BYTES; self.started_ms.len()], true);
     }
 
+    pub(super) fn free(&mut self) {
+        (self.disk.free_bytes, self.disk.is_full) = (vec![0; self.started_ms.len()], false);
+    }
+
     pub(super) fn expire_leases(&mut self) {
         let is_over = |(_, (_, end)): &(&i64, &(i64, Instant))| *end <= Instant::now();
         while let Some((&id, _)) = self.leader.and_then(|_| self.disk.leases.iter().find(is_over)) {

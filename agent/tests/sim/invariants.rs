@@ -36,6 +36,8 @@ pub(super) struct Seen {
     snapshot: (u64, u64),
     /// Revisions that the vault's log has reached, with their timelines.
     logged: Vec<(Bytes, i64)>,
+    /// When each agent was last healthy or away.
+    healthy: [u64; 3],
     /// When etcd last had room.
     had_room: u64,
 }
@@ -47,6 +49,7 @@ impl Seen {
             own: [0; 2],
             snapshot: (0, 0),
             logged: Vec::new(),
+            healthy: [0; 3],
             had_room: 0,
         }
     }
@@ -66,6 +69,8 @@ fn explains(fault: Fault, kind: Kind, node: usize) -> Option<u64> {
     let (is_cause, lasts) = match kind {
         // Only a backup ends these.
         _ if is_loss || fault.forks() => (kind != Kind::Thread, 2 * NEXT_BACKUP),
+        // Another agent has found it, and the vault has passed it on.
+        Kind::Other => (true, 2 * NEXT_BACKUP),
         Kind::LogUpload => (is_down(VAULT), RESUMES),
         Kind::LogWatch => (is_etcd, RESUMES),
         Kind::LogChain | Kind::LogStart => (is_vault, RESUMES),
@@ -88,7 +93,9 @@ impl World<'_> {
             detail: format!("at {now} s, {detail}"),
         };
         if is_step || now.is_multiple_of(PAGES_EVERY) {
-            self.check_problems(now).and_then(|()| self.check_reclaim(now)).map_err(at)?;
+            self.check_problems(now).map_err(at)?;
+            self.check_reclaim(now).map_err(at)?;
+            self.check_hooks(now).map_err(at)?;
         }
         if now > 0 && (is_step || now.is_multiple_of(STORES_EVERY)) {
             Box::pin(self.check_stores(now)).await.map_err(at)?;
@@ -181,12 +188,47 @@ impl World<'_> {
         if !lock(&self.etcd).disk.is_full {
             self.seen.had_room = now;
         }
-        let is_possible = self.can_write(now, window, VAULT)
-            && self
-                .is_quiet(now, window, |fault| !matches!(fault, Fault::KmsDown | Fault::Compact));
+        let is_possible = self.plan.reclaims
+            && self.can_write(now, window, VAULT)
+            && self.is_quiet(now, window, |fault| {
+                !matches!(fault, Fault::KmsDown | Fault::Compact | Fault::NoSpace)
+            });
         let since = self.seen.had_room;
         require(!is_possible || now <= since + window, "etcd stays full", || {
             format!("since {since} s")
+        })
+    }
+
+    /// The receiver knows of what lasts, and in the end of nothing.
+    fn check_hooks(&mut self, now: u64) -> Result<(), Violation> {
+        let receiver = &self.outside.receiver;
+        let (is_failing, needs_care) =
+            (receiver.is_open("failure", "recovery"), receiver.is_open("care", "careEnded"));
+        for node in self.nodes.iter().filter(|node| self.plan.has_hooks(node.number)) {
+            let healthy = &mut self.seen.healthy[node.number];
+            if node.process.as_ref().is_none_or(|process| process.pages.health().0) {
+                *healthy = now;
+            }
+            let (since, agent) = (*healthy, || format!("agent {}", node.number));
+            require(
+                is_failing || now <= since + RESUMES,
+                "the receiver knows of no problem",
+                agent,
+            )?;
+            let can_tell = self.is_quiet(now, RESUMES, |fault| fault != Fault::NoSpace);
+            let is_full = now > self.seen.had_room + RESUMES;
+            require(
+                needs_care || !is_full || !can_tell,
+                "the receiver knows of no full etcd",
+                agent,
+            )?;
+        }
+        // What an agent has told is in its state file.
+        let has_forgotten =
+            self.has_had_fault(now, |it| matches!(it, Fault::LostDisk(_) | Fault::OldDisk(..)));
+        let is_closed = !is_failing && !needs_care || has_forgotten || !self.all_are_healthy();
+        require(now < END || is_closed, "the receiver hears of no end", || {
+            format!("{is_failing} {needs_care}")
         })
     }
 

@@ -80,10 +80,12 @@ impl Node {
             "etcd: {{endpoints: ['{}']}}\n\
              vault: {{url: '{}', replicas: {:?}, encryptionConfig: keys.yaml}}\n\
              schedule: {{rounds: '*/10 * * * *', jitter: 1min, longestRetry: 2min}}\n\
-             retention: {{last: 3}}\ncare: {{onNoSpace: true}}\ndrill: false\nstateDirectory: state\n",
+             retention: {{last: 3}}\ncare: {{onNoSpace: {}}}\ndrill: false\nstateDirectory: state\n{}",
             client_url(number % lock(etcd).started_ms.len()),
             ADDRESSES[0],
-            &ADDRESSES[1..outside.stores.len()]
+            &ADDRESSES[1..outside.stores.len()],
+            outside.plan.reclaims,
+            if outside.plan.has_hooks(number) { "hooks: {url: 'http://192.0.2.9/'}" } else { "" }
         );
         let config = Config::parse(text, &folder.path().join("agent.yaml")).unwrap();
         let name = format!("cp-{number}");
@@ -137,7 +139,8 @@ impl Node {
     pub(super) async fn start(&mut self, outside: &Outside) {
         let span = tracing::error_span!("agent", n = self.number);
         let (trace, etcd, is_cut) = (outside.trace.clone(), self.etcd.clone(), Arc::default());
-        let line = |store| Arc::new(Line::new(store, &trace, next(&outside.seeds)));
+        let line =
+            |store| Arc::new(Line::new(store, &trace, outside.plan.delay_ms, next(&outside.seeds)));
         let lines = Vec::from_iter(outside.stores.iter().map(line));
         let threads = Arc::<Mutex<Vec<_>>>::default();
         let (own_lines, own_threads, own_span) = (lines.clone(), threads.clone(), span.clone());
@@ -159,6 +162,10 @@ impl Node {
         };
         let mut config = self.config.clone();
         config.etcd.network = Some(Arc::new(Wire { etcd, trace, is_cut: Arc::clone(&is_cut) }));
+        config
+            .hooks
+            .iter_mut()
+            .for_each(|it| it.network = Some(Arc::new(outside.receiver.clone())));
         let parts = Parts { env: env.clone(), ..Parts::new(env.kms) };
         let held = Arc::new(Lock::take(self.state_directory()).unwrap());
         let started = Started::with(&config, &parts, &held).await.unwrap();

@@ -73,6 +73,12 @@ pub(super) struct Plan {
     /// Each has an agent. Two agents have three members.
     pub(super) nodes: usize,
     pub(super) has_replica: bool,
+    /// One bit for each node whose hooks name the receiver.
+    pub(super) hooks: u64,
+    /// `care.onNoSpace`. Otherwise a person frees etcd when the fault ends.
+    pub(super) reclaims: bool,
+    /// The longest delay of a request to a sound store, and of its answer.
+    pub(super) delay_ms: u64,
     pub(super) steps: Vec<Step>,
 }
 
@@ -141,17 +147,25 @@ impl Plan {
         let mut steps = Vec::<Step>::new();
         for _ in 0..=dice.below(7) {
             let fault = Fault::draw(dice, nodes, 1 + usize::from(has_replica));
+            // The nodes' backups begin at these times.
+            let backup = dice.pick(&[600, 1200]) + dice.pick(&[20, 49]) + dice.below(6);
             let anywhere = STORM.start + dice.below(STORM.end - STORM.start);
+            let anywhere = dice.pick(&[anywhere, anywhere, backup]);
             let near = steps.last().map(|Step(_, at, lasts)| at + dice.below(lasts + 10));
             let at = near.filter(|at| *at < STORM.end && dice.below(3) > 0).unwrap_or(anywhere);
             let lasts = match fault {
-                Fault::LostObject(..) | Fault::Compact | Fault::NoSpace => 0,
+                Fault::LostObject(..) | Fault::Compact => 0,
                 _ => dice.pick(&[1, 8, 45, 200, CALM - STORM.end]),
             };
             steps.push(Step(fault, at, lasts));
         }
         steps.sort_by_key(|step| step.1);
-        Plan { seed, nodes, has_replica, steps }
+        let (hooks, reclaims) = (dice.below(8), dice.pick(&[false, true]));
+        Plan { seed, nodes, has_replica, hooks, reclaims, delay_ms: dice.pick(&[5, 200]), steps }
+    }
+
+    pub(super) fn has_hooks(&self, node: usize) -> bool {
+        self.hooks >> node & 1 == 1
     }
 
     /// The faults that have lasted at some time in the `window` of seconds up to `now`.

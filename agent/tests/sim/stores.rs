@@ -17,24 +17,32 @@ use std::sync::Arc;
 pub(super) struct Line {
     store: Arc<dyn ObjectStore>,
     network: FlakyNetwork,
+    delay_ms: u64,
     trace: Trace,
 }
 
 impl Line {
-    pub(super) fn new(store: &Arc<dyn ObjectStore>, trace: &Trace, seed: u64) -> Line {
+    pub(super) fn new(
+        store: &Arc<dyn ObjectStore>,
+        trace: &Trace,
+        delay_ms: u64,
+        seed: u64,
+    ) -> Line {
         let network = FlakyNetwork::new(store.clone(), FlakyNetworkOptions::RELIABLE, seed);
-        Line { store: store.clone(), network, trace: trace.clone() }
+        Line { store: store.clone(), network, delay_ms, trace: trace.clone() }
     }
 
     pub(super) fn set(&self, outage: Option<Outage>) {
-        let sound = FlakyNetworkOptions { delay_ms: 20, ..FlakyNetworkOptions::RELIABLE };
+        let sound =
+            FlakyNetworkOptions { delay_ms: self.delay_ms, ..FlakyNetworkOptions::RELIABLE };
         let down = FlakyNetworkOptions { lose_request: 1000, lose_answer: 1000, ..sound };
         self.network.set(match outage {
             None => sound,
             Some(Outage::Refuses) => down,
             Some(Outage::Hangs) => FlakyNetworkOptions { delay_ms: 60_000, ..down },
             Some(Outage::Flaky) => {
-                FlakyNetworkOptions { lose_request: 200, lose_answer: 200, late: 200, ..sound }
+                let late = FlakyNetworkOptions { late: 200, long_delay_ms: 20_000, ..sound };
+                FlakyNetworkOptions { lose_request: 200, lose_answer: 200, ..late }
             }
         });
     }

@@ -6,6 +6,7 @@ use super::history::{History, State};
 use super::invariants::Seen;
 use super::node::{Files, Node, SimClock};
 use super::plan::{CALM, END, Fault, Object, Plan, Step, VAULT};
+use super::receiver::Receiver;
 use super::{Trace, Violation, judge, lock};
 use crate::support::kms::Kms;
 use bytes::Bytes;
@@ -29,7 +30,9 @@ pub(super) const PERSON: u64 = CALM + 300;
 
 /// What all nodes share.
 pub(super) struct Outside {
+    pub(super) plan: Plan,
     pub(super) trace: Trace,
+    pub(super) receiver: Receiver,
     /// It is right.
     pub(super) clock: Arc<SimClock>,
     pub(super) stores: Vec<Arc<dyn ObjectStore>>,
@@ -58,7 +61,16 @@ impl<'a> World<'a> {
         let store = |_| Arc::new(Clocked::new(Arc::new(InMemory::new()), clock.clone())) as _;
         let stores = (0..=usize::from(plan.has_replica)).map(store).collect();
         let seeds = Arc::new(AtomicU64::new(plan.seed << 24 | 1));
-        let outside = Outside { trace, clock, stores, kms: Arc::default(), seeds };
+        let receiver = Receiver::new(&trace);
+        let outside = Outside {
+            plan: plan.clone(),
+            receiver,
+            trace,
+            clock,
+            stores,
+            kms: Arc::default(),
+            seeds,
+        };
         let (store, options) = outside.directly(VAULT);
         Vault::init(store, options).await.unwrap();
         let mut history = History::new(Vec::new(), 1);
@@ -170,7 +182,11 @@ impl<'a> World<'a> {
 
     async fn end(&mut self, place: usize, fault: Fault) {
         match fault {
-            Fault::Rollback(_) => self.replace_etcd(self.old_disks[&place].clone()),
+            Fault::Rollback(_) => {
+                self.replace_etcd(self.old_disks[&place].clone());
+                lock(&self.etcd).free();
+            }
+            Fault::NoSpace if !self.plan.reclaims => lock(&self.etcd).free(),
             Fault::Restore => {
                 // Without a backup, the operator repairs the old cluster.
                 if let Some(disk) = self.restore(0x200 + place as u64).await {

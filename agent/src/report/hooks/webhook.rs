@@ -6,12 +6,14 @@
 use super::Message;
 use super::formats::Request;
 use crate::config::{Format, Receiver};
+use holdfast_api::client::Network;
 use holdfast_policies::document::read_text;
 use holdfast_vault::access::sha256;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use reqwest::redirect::Policy;
 use reqwest::{Certificate, Client, Url};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
@@ -23,6 +25,7 @@ const FILE_LIMIT_BYTES: u64 = 1 << 20;
 pub(super) struct Webhook {
     pub(super) receiver: Receiver,
     pub(super) timeout: Duration,
+    pub(super) network: Option<Arc<dyn Network>>,
 }
 
 impl Webhook {
@@ -78,7 +81,14 @@ impl Webhook {
                 client.post(url).header(CONTENT_TYPE, "text/plain; charset=utf-8").body(text)
             }
         };
-        let sent = request.headers(self.headers()?).send().await;
+        let request = request.headers(self.headers()?);
+        if let Some(network) = &self.network {
+            let request = request.build().and_then(hyper::Request::<reqwest::Body>::try_from);
+            let request = request.map_err(|error| causes(&error.without_url()))?;
+            let answer = network.send(request.map(tonic::body::Body::new)).await;
+            return answer.map(|it| it.status().to_string()).map_err(|it| it.to_string());
+        }
+        let sent = request.send().await;
         let mut answer = sent.map_err(|error| causes(&error.without_url()))?;
         let status = answer.status();
         if !status.is_success() {
