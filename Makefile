@@ -24,6 +24,7 @@
 #   make salvage     500 seeded power cuts and 24 kinds of damage on etcd 3.4 to 3.7, beside `bbolt surgery`, and twice 500 histories with two faults, once with refused requests; CUTS, HISTORIES, SEED
 #   make appliance   `holdfast run`: 100,000 simulated schedules, then real members with `kill -9` at each step; SCHEDULES
 #   make members     36 seeded clusters behind balancers and proxies, and each command against servers that stay silent; CLUSTERS, SEED
+#   make sim     the agent in simulated time: 5,000 seeded schedules of faults; SCHEDULES, SEED
 #   make races   100,000 seeded schedules of the vault's races
 #   make differ  1,000 seeded sequences of calls on our server, in mixed clusters and on upstream's; SEQUENCES and SEED
 #   make upgrade     members and agents beside those of the release FROM (d02cac12), which is built from git
@@ -42,7 +43,7 @@ TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 
 .PHONY: demo check peers packages lint test kills check-kube races differ fuzz bench conformance \
 	robustness format monitoring runbooks installing deb image development-binary faults soak check-all test-upstream \
-	lifecycle upgrade recovery reference revert salvage appliance members one release check-release
+	lifecycle upgrade recovery reference revert salvage appliance sim members one release check-release
 
 # Naming the workspace and a test chooses the features of `make test`, so that nothing is compiled twice.
 BUILD := $(CARGO) build --workspace --locked --test tidy --bin holdfast
@@ -195,6 +196,10 @@ appliance: development-binary
 	for options in bundled 3.6 "3.5 --rows" "3.7 --rows"; do \
 		HOLDFAST_BIN=$(TARGET)/debug/holdfast tests/appliance.py --server $$options || exit; done
 	HOLDFAST_BIN=$(TARGET)/debug/holdfast tests/compose.py
+
+sim:
+	SIM_FIRST=$(or $(SEED),1) SIM_COUNT=$(or $(SCHEDULES),5000) CARGO_PROFILE_DEV_OPT_LEVEL=1 \
+		$(CARGO) test --locked --target-dir $(TARGET)/sim -p holdfast-agent --test suite -- --nocapture sim::random
 
 soak:
 	tests/peers/build.sh etcd-3.6

@@ -6,7 +6,7 @@
 //! | part | what it does |
 //! |---|---|
 //! | [`stop`] | ends work on other threads |
-//! | [`env`] | the clock, randomness, stores and the KMS, as arguments |
+//! | [`env`] | the clock, randomness, stores, the KMS and threads, as arguments |
 //! | [`config`] | reads agent.yaml |
 //! | [`etcd`] | asks the members: status, streams, hashes, leases |
 //! | [`vaults`] | opens the vault, reads back what was stored, finds damage |

@@ -3,9 +3,9 @@
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `SIM_FIRST`, `SIM_SECONDS` | the first seed, and for how long further ones begin |
-//! | `SIM_PLAN` | one plan, as a failure prints it |
-//! | `SIM_SHRINK` | 0: a plan that fails is not shortened |
+//! | `SIM_FIRST`, `SIM_COUNT` | the first seed, and the number of seeds |
+//! | `SIM_SCHEDULE` | one schedule, as a failure prints it |
+//! | `SIM_SHRINK` | 0: a schedule that fails is not shortened |
 //! | `SIM_LOG` | prints the agents' log, with this filter |
 
 mod dice;
@@ -15,15 +15,14 @@ mod history;
 mod invariants;
 mod judge;
 mod node;
-mod plan;
 mod receiver;
+mod schedule;
 mod stores;
 mod world;
 
-use plan::Plan;
+use schedule::Schedule;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
 use tokio::runtime::{Builder, RngSeed};
 use tokio::task::LocalSet;
 use tokio::time::Instant;
@@ -63,11 +62,11 @@ struct Violation {
 }
 
 /// Gives the digest of the trace. It has a thread of its own, so that nothing is left of the last.
-fn simulate(plan: &Plan) -> Result<u64, Violation> {
+fn simulate(schedule: &Schedule) -> Result<u64, Violation> {
     let run = || {
         holdfast_vault::store::faults::turns::begin();
         let mut runtime = Builder::new_current_thread();
-        runtime.rng_seed(RngSeed::from_bytes(&plan.seed.to_le_bytes()));
+        runtime.rng_seed(RngSeed::from_bytes(&schedule.seed.to_le_bytes()));
         let runtime = runtime.enable_all().start_paused(true).build().unwrap();
         LocalSet::new().block_on(&runtime, async {
             let trace = Trace { began: Instant::now(), digest: Arc::default() };
@@ -76,7 +75,7 @@ fn simulate(plan: &Plan) -> Result<u64, Violation> {
                 let log = log.with_timer(trace.clone()).with_ansi(false).with_test_writer();
                 tracing::subscriber::set_default(log.finish())
             });
-            Box::pin(World::new(plan, trace.clone()).await.run()).await?;
+            Box::pin(World::new(schedule, trace.clone()).await.run()).await?;
             Ok(lock(&trace.digest).finish())
         })
     };
@@ -85,23 +84,23 @@ fn simulate(plan: &Plan) -> Result<u64, Violation> {
     ended.unwrap_or_else(|_| Err(Violation { what: "a panic".into(), detail: "see above".into() }))
 }
 
-/// Leaves out of a plan whatever the violation does not need.
-fn shrink(mut plan: Plan, mut found: Violation) -> (Plan, Violation) {
-    while let Some(smaller) = plan.smaller().into_iter().find_map(|smaller| {
+/// Leaves out of a schedule whatever the violation does not need.
+fn shrink(mut schedule: Schedule, mut found: Violation) -> (Schedule, Violation) {
+    while let Some(smaller) = schedule.smaller().into_iter().find_map(|smaller| {
         let again = simulate(&smaller).err().filter(|again| again.what == found.what)?;
         Some((smaller, again))
     }) {
-        (plan, found) = smaller;
+        (schedule, found) = smaller;
     }
-    (plan, found)
+    (schedule, found)
 }
 
-fn failure(plan: Plan) -> Option<String> {
-    let found = simulate(&plan).err()?;
+fn failure(schedule: Schedule) -> Option<String> {
+    let found = simulate(&schedule).err()?;
     let is_wanted = setting("SIM_SHRINK") != Some(0);
-    let (plan, Violation { what, detail }) =
-        if is_wanted { shrink(plan, found) } else { (plan, found) };
-    Some(format!("seed {}: {what}: {detail}\nSIM_PLAN='{plan}'", plan.seed))
+    let (schedule, Violation { what, detail }) =
+        if is_wanted { shrink(schedule, found) } else { (schedule, found) };
+    Some(format!("seed {}: {what}: {detail}\nSIM_SCHEDULE='{schedule}'", schedule.seed))
 }
 
 fn setting(name: &str) -> Option<u64> {
@@ -109,25 +108,32 @@ fn setting(name: &str) -> Option<u64> {
 }
 
 #[test]
-fn random_plans_keep_all_invariants() {
-    if let Ok(plan) = std::env::var("SIM_PLAN") {
-        return println!("{:x}", simulate(&plan.parse().unwrap()).unwrap());
+fn random_schedules_keep_all_invariants() {
+    if let Ok(schedule) = std::env::var("SIM_SCHEDULE") {
+        return println!("{:x}", simulate(&schedule.parse().unwrap()).unwrap());
     }
     let (began, first) = (std::time::Instant::now(), setting("SIM_FIRST").unwrap_or(1));
-    let limit = Duration::from_secs(setting("SIM_SECONDS").unwrap_or(10));
-    let seeds = (first..).take_while(|seed| *seed == first || began.elapsed() < limit);
-    let results =
-        Vec::from_iter(seeds.map(|seed| {
-            failure(Plan::draw(seed)).inspect(|failure| println!("{failure}")).is_some()
-        }));
-    println!("{} seeds from {first} in {:.0?}", results.len(), began.elapsed());
-    assert!(!results.contains(&true), "see above");
+    let count = setting("SIM_COUNT").unwrap_or(4);
+    let failures = (first..first + count).filter_map(|seed| failure(Schedule::draw(seed)));
+    let failed = failures.inspect(|failure| println!("{failure}")).count();
+    println!("{count} seeds from {first} in {:.0?}", began.elapsed());
+    assert_eq!(failed, 0);
+}
+
+#[test]
+fn schedules_that_once_failed_pass() {
+    for line in include_str!("sim/regressions.jsonl").lines() {
+        assert!(
+            simulate(&line.parse().unwrap()).map_err(|found| println!("{found:?}")).is_ok(),
+            "{line}"
+        );
+    }
 }
 
 #[test]
 fn one_seed_gives_the_same_trace_twice() {
     let first = setting("SIM_FIRST").unwrap_or(1);
     let [one, again, other] =
-        [first, first, first + 1].map(|seed| simulate(&Plan::draw(seed)).unwrap());
+        [first, first, first + 1].map(|seed| simulate(&Schedule::draw(seed)).unwrap());
     assert!(one == again && one != other, "{one:x} {again:x} {other:x}");
 }

@@ -57,6 +57,8 @@ pub struct Daemon {
     cycle: Cycle,
     _lock: StateGuard,
     hooks: Option<HookNotifier>,
+    /// Whether it had a problem for the hooks when it last looked at its state.
+    had_problem: bool,
     status: StatusWriter,
     last_run_ms: Arc<AtomicI64>,
     running: Option<Running>,
@@ -135,6 +137,7 @@ impl Daemon {
             cycle,
             _lock: lock,
             hooks,
+            had_problem: false,
             status: StatusWriter::start(),
             last_run_ms,
             running: None,
@@ -497,18 +500,7 @@ impl Daemon {
                 self.status.update(status, since.is_some());
             }
         }
-        let status = self.context.hook_status(self.link.role() == Role::Standby, now);
-        if let Some((hooks, found)) =
-            self.hooks.as_ref().zip(self.context.shared.lock().care_for_hooks())
-        {
-            hooks.update(status.of_care(&found));
-        }
-        if let Some(hooks) = &self.hooks
-            && is_settled
-            && (has_looked || !status.kinds.is_empty())
-        {
-            hooks.update(status);
-        }
+        self.update_hooks(is_settled, now);
         let next = self.cycle.next_round(now);
         self.set_next_run(next);
         let status = match (self.cycle.running(), next) {
@@ -517,6 +509,23 @@ impl Daemon {
             (None, None) => "no further backup is scheduled".to_owned(),
         };
         notify(&[NotifyState::Status(&status)]);
+    }
+
+    /// "All is well" speaks for the cluster, so it waits for a look at what others have found.
+    fn update_hooks(&mut self, is_settled: bool, now: Timestamp) {
+        let Some(hooks) = &self.hooks else { return };
+        let status = self.context.hook_status(self.link.role() == Role::Standby, now);
+        let (mut current, has_problem) = (self.context.shared.lock(), !status.kinds.is_empty());
+        if std::mem::replace(&mut self.had_problem, has_problem) && !has_problem {
+            current.has_looked = false;
+            self.link.look_wanted.notify_one();
+        }
+        if let Some(found) = current.care_for_hooks() {
+            hooks.update(status.of_care(&found));
+        }
+        if is_settled && (current.has_looked || has_problem) {
+            hooks.update(status);
+        }
     }
 
     /// Writes the state file, if something changed.

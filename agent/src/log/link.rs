@@ -34,6 +34,8 @@ pub struct LogLink {
     pub(crate) stored: Sender<i64>,
     pub(crate) sealed: Sender<Option<Sealed>>,
     pub(crate) round_wanted: Notify,
+    /// Asks for a look at what the other agents have found.
+    pub(crate) look_wanted: Notify,
     /// A command on this machine may have found damage.
     pub(crate) check_wanted: Sender<()>,
     pub(crate) is_in_round: Sender<bool>,

@@ -18,6 +18,7 @@ use holdfast_vault::chain::ChainError;
 use holdfast_vault::log::{self, NewEpoch};
 use holdfast_vault::proto::{LogObject, LogPosition};
 use holdfast_vault::{Vault, agents};
+use jiff::Timestamp;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -156,9 +157,21 @@ impl Log<'_> {
                 format!("the revision log has a gap up to revision {}", start.unbroken_after);
             self.report(Incident::until(start.unbroken_after, text));
         }
+        self.catch_up(latest.taken_ms);
         self.link.stored.send_replace(new.after_revision);
         self.context.metrics.log.revision.set(new.after_revision);
         Ok(Some(Recorder::new(self, writer, &start, end)))
+    }
+
+    /// Asks for the scheduled backup that this agent has left to a writer that did not take it.
+    fn catch_up(&self, taken_ms: i64) {
+        let due = Timestamp::from_millisecond(taken_ms).ok();
+        let due = due.and_then(|taken| self.context.rounds().next_after(taken));
+        let state = &self.context.shared.lock().state;
+        let was_left = due.is_some_and(|due| due.as_millisecond() <= state.last_round_ms);
+        if was_left && state.failures == 0 && !*self.link.is_in_round.borrow() {
+            self.link.round_wanted.notify_one();
+        }
     }
 
     /// Whether the cluster continues the vault. One member that differs does not speak for it.

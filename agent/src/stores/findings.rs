@@ -183,6 +183,7 @@ pub(crate) async fn watch(context: &Context, link: &LogLink) {
             tokio::select! {
                 _ = commits.wait_for(|newest| *newest > head) => break,
                 _ = requests.changed() => break,
+                () = link.look_wanted.notified() => break,
                 () = tokio::time::sleep(context.config.timings.findings_poll) => {}
             }
             let role = link.role();

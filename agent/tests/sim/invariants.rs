@@ -8,7 +8,7 @@
 
 use super::dice::Dice;
 use super::history::History;
-use super::plan::{END, Fault, Outage, Plan, REPLICA, Step, VAULT};
+use super::schedule::{END, Fault, Outage, REPLICA, Schedule, Step, VAULT};
 use super::world::{PERSON, World};
 use super::{Violation, judge, lock};
 use bytes::Bytes;
@@ -36,16 +36,16 @@ pub(super) struct Seen {
     snapshot: (u64, u64),
     /// Revisions that the vault's log has reached, with their timelines.
     logged: Vec<(Bytes, i64)>,
-    /// When each agent was last healthy or away.
+    /// When each agent was last healthy or away, or the receiver knew of a problem.
     healthy: [u64; 3],
     /// When etcd last had room.
     had_room: u64,
 }
 
 impl Seen {
-    pub(super) fn new(plan: &Plan) -> Seen {
+    pub(super) fn new(schedule: &Schedule) -> Seen {
         Seen {
-            dice: Dice::new(plan.seed + (1 << 60)),
+            dice: Dice::new(schedule.seed + (1 << 60)),
             own: [0; 2],
             snapshot: (0, 0),
             logged: Vec::new(),
@@ -109,8 +109,10 @@ impl World<'_> {
 
     /// Whether two histories may compete, or a person has only just chosen one.
     fn waits_for_person(&self, now: u64, window: u64) -> bool {
-        let has_begun =
-            self.plan.faults(now, END).any(|it| matches!(it, Fault::Rollback(_) | Fault::Clone));
+        let has_begun = self
+            .schedule
+            .faults(now, END)
+            .any(|it| matches!(it, Fault::Rollback(_) | Fault::Clone));
         has_begun && now <= PERSON + window
     }
 
@@ -125,7 +127,7 @@ impl World<'_> {
                     && (at + RESUMES..at + lasts).contains(&now)
             };
             let is_cut_off = process.started.elapsed().as_secs() > RESUMES
-                && self.plan.steps.iter().any(is_refused);
+                && self.schedule.steps.iter().any(is_refused);
             if is_ok && !is_cut_off {
                 continue;
             }
@@ -138,7 +140,7 @@ impl World<'_> {
                     continue;
                 }
                 // Any other fault may have kept the agent from ending it.
-                let has_cause = self.plan.faults(now, END).any(|fault| {
+                let has_cause = self.schedule.faults(now, END).any(|fault| {
                     explains(fault, *kind, node).is_some_and(|lasts| {
                         !self.is_quiet(now, lasts, |_| true) || self.waits_for_person(now, lasts)
                     })
@@ -151,7 +153,7 @@ impl World<'_> {
     }
 
     fn is_quiet(&self, now: u64, window: u64, disturbs: impl Fn(Fault) -> bool) -> bool {
-        !self.plan.faults(now, window).any(disturbs)
+        !self.schedule.faults(now, window).any(disturbs)
     }
 
     /// Whether some agent has had all that it needs to write to a store, for so many seconds.
@@ -188,13 +190,13 @@ impl World<'_> {
         if !lock(&self.etcd).disk.is_full {
             self.seen.had_room = now;
         }
-        let is_possible = self.plan.reclaims
-            && self.can_write(now, window, VAULT)
+        let is_possible = self.schedule.reclaims
+            && self.can_write(now, window.min(now), VAULT)
             && self.is_quiet(now, window, |fault| {
                 !matches!(fault, Fault::KmsDown | Fault::Compact | Fault::NoSpace)
             });
         let since = self.seen.had_room;
-        require(!is_possible || now <= since + window, "etcd stays full", || {
+        require(!is_possible || now <= since + RESUMES, "etcd stays full", || {
             format!("since {since} s")
         })
     }
@@ -204,17 +206,13 @@ impl World<'_> {
         let receiver = &self.outside.receiver;
         let (is_failing, needs_care) =
             (receiver.is_open("failure", "recovery"), receiver.is_open("care", "careEnded"));
-        for node in self.nodes.iter().filter(|node| self.plan.has_hooks(node.number)) {
+        for node in self.nodes.iter().filter(|node| self.schedule.has_hooks(node.number)) {
             let healthy = &mut self.seen.healthy[node.number];
-            if node.process.as_ref().is_none_or(|process| process.pages.health().0) {
+            if is_failing || node.process.as_ref().is_none_or(|process| process.pages.health().0) {
                 *healthy = now;
             }
             let (since, agent) = (*healthy, || format!("agent {}", node.number));
-            require(
-                is_failing || now <= since + RESUMES,
-                "the receiver knows of no problem",
-                agent,
-            )?;
+            require(now <= since + RESUMES, "the receiver knows of no problem", agent)?;
             let can_tell = self.is_quiet(now, RESUMES, |fault| fault != Fault::NoSpace);
             let is_full = now > self.seen.had_room + RESUMES;
             require(
@@ -332,6 +330,16 @@ impl World<'_> {
         require(is_recent, "backups have stopped", || format!("since {since} s"))?;
         // The vault cannot know which of two clusters counts.
         let is_kept = is_kept || self.waits_for_person(now, RESUMES);
+        let has_stopped = |node| {
+            let is_over = |&Step(fault, at, lasts): &Step| {
+                fault == Fault::Stop(node) && (at + 40..=at + lasts).contains(&now)
+            };
+            self.schedule.steps.iter().any(is_over)
+        };
+        // Only an agent that writes the log and reaches the vault can say that it stops.
+        let is_missed = (0..self.nodes.len()).all(has_stopped)
+            && self.is_quiet(now, NEXT_BACKUP, |fault| !matches!(fault, Fault::Stop(_)));
+        let is_kept = is_kept && !is_missed;
         if is_kept && now < END {
             return Ok(());
         }

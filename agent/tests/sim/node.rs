@@ -2,7 +2,7 @@
 
 use super::etcd::{Etcd, client_url};
 use super::grpc::Wire;
-use super::plan::Outage;
+use super::schedule::Outage;
 use super::stores::Line;
 use super::world::{ADDRESSES, Outside};
 use super::{Trace, lock};
@@ -84,8 +84,12 @@ impl Node {
             client_url(number % lock(etcd).started_ms.len()),
             ADDRESSES[0],
             &ADDRESSES[1..outside.stores.len()],
-            outside.plan.reclaims,
-            if outside.plan.has_hooks(number) { "hooks: {url: 'http://192.0.2.9/'}" } else { "" }
+            outside.schedule.reclaims,
+            if outside.schedule.has_hooks(number) {
+                "hooks: {url: 'http://192.0.2.9/'}"
+            } else {
+                ""
+            }
         );
         let config = Config::parse(text, &folder.path().join("agent.yaml")).unwrap();
         let name = format!("cp-{number}");
@@ -139,8 +143,9 @@ impl Node {
     pub(super) async fn start(&mut self, outside: &Outside) {
         let span = tracing::error_span!("agent", n = self.number);
         let (trace, etcd, is_cut) = (outside.trace.clone(), self.etcd.clone(), Arc::default());
-        let line =
-            |store| Arc::new(Line::new(store, &trace, outside.plan.delay_ms, next(&outside.seeds)));
+        let line = |store| {
+            Arc::new(Line::new(store, &trace, outside.schedule.delay_ms, next(&outside.seeds)))
+        };
         let lines = Vec::from_iter(outside.stores.iter().map(line));
         let threads = Arc::<Mutex<Vec<_>>>::default();
         let (own_lines, own_threads, own_span) = (lines.clone(), threads.clone(), span.clone());

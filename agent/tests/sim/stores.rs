@@ -1,7 +1,7 @@
 //! A store, as one process reaches it.
 
 use super::Trace;
-use super::plan::Outage;
+use super::schedule::Outage;
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use holdfast_vault::store::faults::{FlakyNetwork, FlakyNetworkOptions, turns};

@@ -1,12 +1,12 @@
-//! Carries a plan out, second by second.
+//! Carries a schedule out, second by second.
 
 use super::dice::Dice;
 use super::etcd::{Disk, Etcd};
 use super::history::{History, State};
 use super::invariants::Seen;
 use super::node::{Files, Node, SimClock};
-use super::plan::{CALM, END, Fault, Object, Plan, Step, VAULT};
 use super::receiver::Receiver;
+use super::schedule::{CALM, END, Fault, Object, Schedule, Step, VAULT};
 use super::{Trace, Violation, judge, lock};
 use crate::support::kms::Kms;
 use bytes::Bytes;
@@ -30,7 +30,7 @@ pub(super) const PERSON: u64 = CALM + 300;
 
 /// What all nodes share.
 pub(super) struct Outside {
-    pub(super) plan: Plan,
+    pub(super) schedule: Schedule,
     pub(super) trace: Trace,
     pub(super) receiver: Receiver,
     /// It is right.
@@ -41,14 +41,14 @@ pub(super) struct Outside {
 }
 
 pub(super) struct World<'a> {
-    pub(super) plan: &'a Plan,
+    pub(super) schedule: &'a Schedule,
     pub(super) outside: Outside,
     pub(super) etcd: Arc<Mutex<Etcd>>,
     pub(super) nodes: Vec<Node>,
     pub(super) seen: Seen,
     /// The states of the clusters that are gone.
     earlier: BTreeSet<State>,
-    /// By the place of their step in the plan.
+    /// By the place of their step in the schedule.
     clones: BTreeMap<usize, (Arc<Mutex<Etcd>>, Node)>,
     old_files: BTreeMap<usize, Files>,
     old_disks: BTreeMap<usize, Disk>,
@@ -56,14 +56,14 @@ pub(super) struct World<'a> {
 }
 
 impl<'a> World<'a> {
-    pub(super) async fn new(plan: &'a Plan, trace: Trace) -> World<'a> {
+    pub(super) async fn new(schedule: &'a Schedule, trace: Trace) -> World<'a> {
         let clock = SimClock::new(&trace);
         let store = |_| Arc::new(Clocked::new(Arc::new(InMemory::new()), clock.clone())) as _;
-        let stores = (0..=usize::from(plan.has_replica)).map(store).collect();
-        let seeds = Arc::new(AtomicU64::new(plan.seed << 24 | 1));
+        let stores = (0..=usize::from(schedule.has_replica)).map(store).collect();
+        let seeds = Arc::new(AtomicU64::new(schedule.seed << 24 | 1));
         let receiver = Receiver::new(&trace);
         let outside = Outside {
-            plan: plan.clone(),
+            schedule: schedule.clone(),
             receiver,
             trace,
             clock,
@@ -77,19 +77,30 @@ impl<'a> World<'a> {
         for key in 0..12 {
             history.write([(format!("/config/{key}").into(), Some(("set".into(), 0)))]);
         }
-        let disk = Disk::new(0x100, if plan.nodes == 1 { 1 } else { 3 }, history);
+        let disk = Disk::new(0x100, if schedule.nodes == 1 { 1 } else { 3 }, history);
         let etcd = Arc::new(Mutex::new(Etcd::new(disk)));
-        let nodes = (0..plan.nodes).map(|number| Node::new(number, &etcd, &outside)).collect();
+        let nodes = (0..schedule.nodes).map(|number| Node::new(number, &etcd, &outside)).collect();
         let (earlier, clones, old_files, old_disks) = Default::default();
-        let (seen, clients) = (Seen::new(plan), Dice::new(!plan.seed));
-        World { plan, outside, etcd, nodes, seen, earlier, clones, old_files, old_disks, clients }
+        let (seen, clients) = (Seen::new(schedule), Dice::new(!schedule.seed));
+        World {
+            schedule,
+            outside,
+            etcd,
+            nodes,
+            seen,
+            earlier,
+            clones,
+            old_files,
+            old_disks,
+            clients,
+        }
     }
 
     pub(super) async fn run(mut self) -> Result<(), Violation> {
         for now in 0..=END {
             sleep_until(self.outside.trace.began + Duration::from_secs(now)).await;
             let mut is_step = now == 0;
-            for (place, &Step(fault, at, lasts)) in self.plan.steps.iter().enumerate() {
+            for (place, &Step(fault, at, lasts)) in self.schedule.steps.iter().enumerate() {
                 self.prepare(place, fault, at.saturating_sub(now));
                 if now == at {
                     tracing::error!(?fault, "BEGINS");
@@ -123,7 +134,9 @@ impl<'a> World<'a> {
     }
 
     pub(super) fn may_compete(&self) -> bool {
-        self.plan.faults(END, END).any(|fault| matches!(fault, Fault::Rollback(_) | Fault::Clone))
+        self.schedule
+            .faults(END, END)
+            .any(|fault| matches!(fault, Fault::Rollback(_) | Fault::Clone))
     }
 
     fn take_over(&self) {
@@ -186,7 +199,7 @@ impl<'a> World<'a> {
                 self.replace_etcd(self.old_disks[&place].clone());
                 lock(&self.etcd).free();
             }
-            Fault::NoSpace if !self.plan.reclaims => lock(&self.etcd).free(),
+            Fault::NoSpace if !self.schedule.reclaims => lock(&self.etcd).free(),
             Fault::Restore => {
                 // Without a backup, the operator repairs the old cluster.
                 if let Some(disk) = self.restore(0x200 + place as u64).await {
@@ -221,7 +234,9 @@ impl<'a> World<'a> {
     }
 
     async fn lose(&self, store: usize, kind: Object, back: usize) {
-        let Some(store) = self.outside.stores.get(store) else { return };
+        let (is_vault, Some(store)) = (store == VAULT, self.outside.stores.get(store)) else {
+            return;
+        };
         let folders: &[&str] = match kind {
             Object::Commit => &["/commit/"],
             Object::Snapshot => &["/body/", "/seg/"],
@@ -231,6 +246,9 @@ impl<'a> World<'a> {
         let mut objects: Vec<ObjectMeta> = store.list(None).try_collect().await.unwrap();
         objects.retain(|it| folders.iter().any(|folder| it.location.as_ref().contains(folder)));
         objects.sort_by_key(|it| it.last_modified.timestamp_millis());
+        // Without its newest commit, a vault looks rolled back, and only a person may accept that.
+        let head = objects.iter().rposition(|it| it.location.as_ref().contains("/commit/"));
+        head.filter(|_| is_vault).map(|head| objects.remove(head));
         if let Some(lost) = objects.iter().rev().nth(back).or(objects.first()) {
             tracing::error!(name = %lost.location, "LOST");
             store.delete(&lost.location).await.unwrap();
@@ -238,8 +256,11 @@ impl<'a> World<'a> {
     }
 
     fn lasting(&self, now: u64) -> Vec<Fault> {
-        let steps =
-            self.plan.steps.iter().filter(|Step(_, at, lasts)| (*at..at + lasts).contains(&now));
+        let steps = self
+            .schedule
+            .steps
+            .iter()
+            .filter(|Step(_, at, lasts)| (*at..at + lasts).contains(&now));
         steps.map(|step| step.0).collect()
     }
 

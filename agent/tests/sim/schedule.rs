@@ -68,7 +68,7 @@ pub(super) enum Object {
 pub(super) struct Step(pub(super) Fault, pub(super) u64, pub(super) u64);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Plan {
+pub(super) struct Schedule {
     pub(super) seed: u64,
     /// Each has an agent. Two agents have three members.
     pub(super) nodes: usize,
@@ -139,9 +139,9 @@ impl Fault {
     }
 }
 
-impl Plan {
+impl Schedule {
     /// Most faults begin near another one, so that they overlap.
-    pub(super) fn draw(seed: u64) -> Plan {
+    pub(super) fn draw(seed: u64) -> Schedule {
         let dice = &mut Dice::new(seed);
         let (nodes, has_replica) = (1 + dice.index(3), dice.pick(&[false, true]));
         let mut steps = Vec::<Step>::new();
@@ -161,7 +161,15 @@ impl Plan {
         }
         steps.sort_by_key(|step| step.1);
         let (hooks, reclaims) = (dice.below(8), dice.pick(&[false, true]));
-        Plan { seed, nodes, has_replica, hooks, reclaims, delay_ms: dice.pick(&[5, 200]), steps }
+        Schedule {
+            seed,
+            nodes,
+            has_replica,
+            hooks,
+            reclaims,
+            delay_ms: dice.pick(&[5, 200]),
+            steps,
+        }
     }
 
     pub(super) fn has_hooks(&self, node: usize) -> bool {
@@ -174,30 +182,31 @@ impl Plan {
         self.steps.iter().filter(is_near).map(|step| step.0)
     }
 
-    /// The plans with one thing less.
-    pub(super) fn smaller(&self) -> Vec<Plan> {
+    /// The schedules with one thing less.
+    pub(super) fn smaller(&self) -> Vec<Schedule> {
         let without = |place| {
-            let mut plan = self.clone();
-            plan.steps.remove(place);
-            plan
+            let mut schedule = self.clone();
+            schedule.steps.remove(place);
+            schedule
         };
-        let mut plans = Vec::from_iter((0..self.steps.len()).map(without));
-        plans.extend(self.has_replica.then(|| Plan { has_replica: false, ..self.clone() }));
-        plans.extend((self.nodes > 1).then(|| Plan { nodes: self.nodes - 1, ..self.clone() }));
-        plans
+        let mut schedules = Vec::from_iter((0..self.steps.len()).map(without));
+        schedules.extend(self.has_replica.then(|| Schedule { has_replica: false, ..self.clone() }));
+        schedules
+            .extend((self.nodes > 1).then(|| Schedule { nodes: self.nodes - 1, ..self.clone() }));
+        schedules
     }
 }
 
-impl std::fmt::Display for Plan {
+impl std::fmt::Display for Schedule {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&serde_json::to_string(self).unwrap())
     }
 }
 
-impl std::str::FromStr for Plan {
+impl std::str::FromStr for Schedule {
     type Err = serde_json::Error;
 
-    fn from_str(text: &str) -> Result<Plan, Self::Err> {
+    fn from_str(text: &str) -> Result<Schedule, Self::Err> {
         serde_json::from_str(text)
     }
 }
