@@ -36,8 +36,8 @@ pub(super) struct Seen {
     snapshot: (u64, u64),
     /// Revisions that the vault's log has reached, with their timelines.
     logged: Vec<(Bytes, i64)>,
-    /// When each agent was last healthy or away, or the receiver knew of a problem.
-    healthy: [u64; 3],
+    /// When each agent last had no problem that was news to the receiver, and the last that was none.
+    healthy: [(u64, String); 3],
     /// When etcd last had room.
     had_room: u64,
 }
@@ -49,7 +49,7 @@ impl Seen {
             own: [0; 2],
             snapshot: (0, 0),
             logged: Vec::new(),
-            healthy: [0; 3],
+            healthy: Default::default(),
             had_room: 0,
         }
     }
@@ -79,7 +79,7 @@ fn explains(fault: Fault, kind: Kind, node: usize) -> Option<u64> {
         Kind::ReplicaLog | Kind::ReplicaLoss => (is_down(VAULT) || is_down(REPLICA), RESUMES),
         Kind::ClockSkew => (is_clock, NEXT_BACKUP),
         Kind::BackupFailed => (is_vault || is_etcd || is_clock, RESUMES),
-        Kind::Overdue => (is_clock, NEXT_BACKUP),
+        Kind::Overdue => (is_clock || is_vault || is_etcd || fault.stops().is_some(), NEXT_BACKUP),
         Kind::LogIncident => (matches!(fault, Fault::Compact | Fault::NoSpace), 2 * NEXT_BACKUP),
         _ => (false, 0),
     };
@@ -109,11 +109,7 @@ impl World<'_> {
 
     /// Whether two histories may compete, or a person has only just chosen one.
     fn waits_for_person(&self, now: u64, window: u64) -> bool {
-        let has_begun = self
-            .schedule
-            .faults(now, END)
-            .any(|it| matches!(it, Fault::Rollback(_) | Fault::Clone));
-        has_begun && now <= PERSON + window
+        self.schedule.may_compete(now) && now <= PERSON + window
     }
 
     fn check_problems(&self, now: u64) -> Result<(), Violation> {
@@ -164,7 +160,18 @@ impl World<'_> {
             // Only an agent that was there before the KMS failed has the keys.
             let lacks_keys = !self.is_quiet(now, window, |fault| fault == Fault::KmsDown)
                 && !self.is_quiet(now, END, is_away);
+            // Without the vault, only the writer of the log goes on, and only from its own spool.
+            let is_restart =
+                |fault| self.nodes.len() == 1 && matches!(fault, Fault::Crash(_) | Fault::Stop(_));
+            let has_changed = |fault: Fault| {
+                !is_restart(fault)
+                    && !matches!(fault, Fault::StoreDown(_, None, _) | Fault::KmsDown)
+            };
+            let lacks_epoch = !self
+                .is_quiet(now, window, |fault| fault.outage(VAULT, node).is_some())
+                && !self.is_quiet(now, NEXT_BACKUP, has_changed);
             !lacks_keys
+                && !lacks_epoch
                 && self.is_quiet(now, window, |fault| {
                     fault.stops() == Some(node)
                         || fault.outage(store, node).is_some()
@@ -177,6 +184,19 @@ impl World<'_> {
             .filter(|it| self.is_quiet(now, window, |fault| fault.stops_member(*it)));
         // A loss or a gap is mended by a backup, which needs the vault.
         let needs_backup = |fault: Fault| matches!(fault, Fault::LostObject(..) | Fault::Restore);
+        // No standby copies the log for a writer that cannot reach the replica. And an agent that
+        // has opened the vault at its start needs it until it has begun an epoch.
+        let is_cut_off = |fault| matches!(fault, Fault::StoreDown(REPLICA, ..));
+        let is_early = |&Step(fault, at, _): &Step| {
+            let began =
+                |it: &Step| it.0.stops().is_some() && (it.1 + it.2..it.1 + it.2 + 60).contains(&at);
+            matches!(fault, Fault::StoreDown(VAULT, ..)) && self.schedule.steps.iter().any(began)
+        };
+        if store == REPLICA
+            && (!self.is_quiet(now, window, is_cut_off) || self.schedule.steps.iter().any(is_early))
+        {
+            return false;
+        }
         up.count() * 2 > members.len()
             && now >= window
             && (0..self.nodes.len()).any(is_able)
@@ -207,11 +227,17 @@ impl World<'_> {
         let (is_failing, needs_care) =
             (receiver.is_open("failure", "recovery"), receiver.is_open("care", "careEnded"));
         for node in self.nodes.iter().filter(|node| self.schedule.has_hooks(node.number)) {
-            let healthy = &mut self.seen.healthy[node.number];
-            if is_failing || node.process.as_ref().is_none_or(|process| process.pages.health().0) {
+            let (healthy, known) = &mut self.seen.healthy[node.number];
+            let (is_ok, page) =
+                node.process.as_ref().map_or((true, String::new()), |it| it.pages.health());
+            let reason = page.lines().next().unwrap_or_default();
+            if is_failing && !is_ok {
+                reason.clone_into(known);
+            }
+            if is_ok || known == reason {
                 *healthy = now;
             }
-            let (since, agent) = (*healthy, || format!("agent {}", node.number));
+            let (since, agent) = (*healthy, || format!("agent {} says: {page}", node.number));
             require(now <= since + RESUMES, "the receiver knows of no problem", agent)?;
             let can_tell = self.is_quiet(now, RESUMES, |fault| fault != Fault::NoSpace);
             let is_full = now > self.seen.had_room + RESUMES;
@@ -224,7 +250,14 @@ impl World<'_> {
         // What an agent has told is in its state file.
         let has_forgotten =
             self.has_had_fault(now, |it| matches!(it, Fault::LostDisk(_) | Fault::OldDisk(..)));
-        let is_closed = !is_failing && !needs_care || has_forgotten || !self.all_are_healthy();
+        // Many elections need care for an hour.
+        let elections = self
+            .schedule
+            .faults(now, END)
+            .filter(|it| matches!(it, Fault::NoSpace | Fault::EtcdDown(_)));
+        let is_unsteady = elections.count() > 1;
+        let is_closed =
+            !is_failing && (!needs_care || is_unsteady) || has_forgotten || !self.all_are_healthy();
         require(now < END || is_closed, "the receiver hears of no end", || {
             format!("{is_failing} {needs_care}")
         })

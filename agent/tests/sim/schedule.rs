@@ -110,15 +110,15 @@ impl Fault {
         matches!(self, Fault::Rollback(_) | Fault::Restore | Fault::Clone)
     }
 
-    fn draw(dice: &mut Dice, nodes: usize, stores: usize) -> Fault {
+    /// One of each kind.
+    fn draw(dice: &mut Dice, nodes: usize, stores: usize) -> [Fault; 15] {
         let (node, store) = (dice.index(nodes), dice.index(stores));
         let some = dice.pick(&[None, Some(node)]);
         let (age, place) = (dice.pick(&[20, 200, 900]), dice.pick(&[0, 0, 1, 2, 7]));
         let outage = dice.pick(&[Outage::Refuses, Outage::Hangs, Outage::Flaky]);
         let object = dice.pick(&[Object::Commit, Object::Snapshot, Object::Log, Object::Any]);
         let jump = dice.pick(&[30, 1200, 86_400, 400 * 86_400]) * dice.pick(&[1, -1]);
-        dice.pick(&[
-            Fault::Crash(node),
+        [
             Fault::Crash(node),
             Fault::Stop(node),
             Fault::LostDisk(node),
@@ -130,23 +130,23 @@ impl Fault {
             Fault::ClockJump(node, jump),
             Fault::EtcdDown(some),
             Fault::Compact,
-            Fault::Compact,
             Fault::NoSpace,
             Fault::Rollback(age),
             Fault::Restore,
             Fault::Clone,
-        ])
+        ]
     }
 }
 
 impl Schedule {
-    /// Most faults begin near another one, so that they overlap.
+    /// A seed keeps to a few kinds of faults, and most begin near another one. So they overlap.
     pub(super) fn draw(seed: u64) -> Schedule {
         let dice = &mut Dice::new(seed);
         let (nodes, has_replica) = (1 + dice.index(3), dice.pick(&[false, true]));
         let mut steps = Vec::<Step>::new();
-        for _ in 0..=dice.below(7) {
-            let fault = Fault::draw(dice, nodes, 1 + usize::from(has_replica));
+        let kinds = Vec::from_iter((0..2 + dice.below(4)).map(|_| dice.index(15)));
+        for _ in 0..2 + dice.below(7) {
+            let fault = Fault::draw(dice, nodes, 1 + usize::from(has_replica))[dice.pick(&kinds)];
             // The nodes' backups begin at these times.
             let backup = dice.pick(&[600, 1200]) + dice.pick(&[20, 49]) + dice.below(6);
             let anywhere = STORM.start + dice.below(STORM.end - STORM.start);
@@ -155,7 +155,7 @@ impl Schedule {
             let at = near.filter(|at| *at < STORM.end && dice.below(3) > 0).unwrap_or(anywhere);
             let lasts = match fault {
                 Fault::LostObject(..) | Fault::Compact => 0,
-                _ => dice.pick(&[1, 8, 45, 200, CALM - STORM.end]),
+                _ => dice.pick(&[1, 8, 45, 250, CALM - STORM.end, CALM - STORM.end]),
             };
             steps.push(Step(fault, at, lasts));
         }
@@ -180,6 +180,15 @@ impl Schedule {
     pub(super) fn faults(&self, now: u64, window: u64) -> impl Iterator<Item = Fault> + '_ {
         let is_near = move |Step(_, at, lasts): &&Step| *at <= now && now <= at + lasts + window;
         self.steps.iter().filter(is_near).map(|step| step.0)
+    }
+
+    /// Whether two histories may compete by now. Beside sound agents, a clone never gets the vault.
+    pub(super) fn may_compete(&self, now: u64) -> bool {
+        let disturbs = |fault| !matches!(fault, Fault::Clone | Fault::Compact);
+        self.steps.iter().filter(|step| step.1 <= now).any(|&Step(fault, at, lasts)| match fault {
+            Fault::Clone => self.faults(at + lasts, lasts + 300).any(disturbs),
+            _ => matches!(fault, Fault::Rollback(_)),
+        })
     }
 
     /// The schedules with one thing less.

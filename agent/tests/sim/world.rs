@@ -118,7 +118,7 @@ impl<'a> World<'a> {
             for etcd in [&self.etcd].into_iter().chain(self.clones.values().map(|it| &it.0)) {
                 write(&mut lock(etcd), &mut self.clients, now);
             }
-            if now == PERSON && self.may_compete() && !self.all_are_healthy() {
+            if now == PERSON && self.schedule.may_compete(now) && !self.all_are_healthy() {
                 self.take_over();
             }
             self.check(now, is_step).await?;
@@ -131,12 +131,6 @@ impl<'a> World<'a> {
         let mut all = [&self.etcd].into_iter().chain(self.clones.values().map(|it| &it.0));
         self.earlier.contains(&state)
             || all.any(|etcd| lock(etcd).states.iter().any(|it| it.1 == state))
-    }
-
-    pub(super) fn may_compete(&self) -> bool {
-        self.schedule
-            .faults(END, END)
-            .any(|fault| matches!(fault, Fault::Rollback(_) | Fault::Clone))
     }
 
     fn take_over(&self) {

@@ -2,7 +2,7 @@
 //! commit that still exists.
 
 use super::gap;
-use super::rules::PROBE_LIMIT_MS;
+use super::rules::{PROBE_LIMIT_MS, UNLISTED_LIMIT_MS};
 use super::state::StateError;
 use super::{Catalogue, Chain, ChainError, Digest, Names, State, StoredCommit};
 use crate::chain::access::{Access, AccessError};
@@ -165,6 +165,9 @@ impl Chain {
             remember(recent, state.number(), digest);
         }
         let state = newer.as_ref().map_or(&*self.state, |(state, _)| state);
+        if age_ms > UNLISTED_LIMIT_MS && has_later_commit(&self.access, state.head()).await? {
+            return self.reload().await;
+        }
         // Commits that are newer than this view are not deleted yet, and numbers are deleted from
         // the lowest up. So if this commit still exists, the missing number after it is the end of
         // the chain. It is read, not only probed, because another commit may have replaced it.
@@ -250,7 +253,15 @@ pub async fn newest_listed(
     Ok(listed.iter().filter_map(|item| names.parse_commit(&item.name)).max())
 }
 
-/// The same; without any commit it is an error.
+/// Whether the chain goes on after `head`, although the store may have lost the next commit.
+async fn has_later_commit(access: &Access, head: &Commit) -> Result<bool, StoreError> {
+    let (names, place) = (access.names(), (head.era, head.number));
+    let (folder, own) = (names.commits(), names.commit(head.era, head.number));
+    let later = access.store().list_after(&folder, Some(&own), LIST_LIMIT).await?;
+    Ok(later.iter().any(|item| names.parse_commit(&item.name) > Some(place)))
+}
+
+/// Like [`newest_listed`]; without any commit it is an error.
 pub(super) async fn newest(access: &Access) -> Result<(u64, u64), ChainError> {
     let newest = newest_listed(access.store(), access.cluster()).await?;
     newest.ok_or_else(|| ChainError::Empty { folder: access.names().folder() })

@@ -25,6 +25,9 @@ pub(crate) const ORPHAN_AGE_MS: i64 = 7 * 86_400_000;
 /// been deleted, and a delayed request may have created one of their numbers again. It is one day
 /// less than the shortest life of a commit (`holdfast_policies::prune::KEPT_COMMITS_MS`).
 pub(crate) const PROBE_LIMIT_MS: i64 = 6 * 86_400_000;
+/// After this time, a listing must confirm that a missing number is the end of the chain. A writer
+/// would otherwise put its commit in the place of a lost one that has successors.
+pub(crate) const UNLISTED_LIMIT_MS: i64 = 60_000;
 
 /// How far a commit's time may be ahead of the store's clock.
 pub(crate) const AHEAD_MS: i64 = 10 * 60_000;
