@@ -14,6 +14,7 @@ mod grpc;
 mod history;
 mod invariants;
 mod judge;
+mod needs;
 mod node;
 mod receiver;
 mod schedule;

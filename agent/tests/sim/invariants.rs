@@ -8,8 +8,9 @@
 
 use super::dice::Dice;
 use super::history::History;
-use super::schedule::{END, Fault, Outage, REPLICA, Schedule, Step, VAULT};
-use super::world::{PERSON, World};
+use super::needs::{NEXT_BACKUP, RESUMES};
+use super::schedule::{END, Fault, Outage, Schedule, Step, VAULT};
+use super::world::World;
 use super::{Violation, judge, lock};
 use bytes::Bytes;
 use holdfast_agent::report::http::Pages;
@@ -22,11 +23,6 @@ const PAGES_EVERY: u64 = 20;
 const STORES_EVERY: u64 = 100;
 /// The age at which the log is overdue, and the time to notice that.
 const RECOVERY_POINT: u64 = 180 + 30;
-/// A duty works again within this time, also if a request has hung.
-const RESUMES: u64 = 180;
-/// The same for what needs the next scheduled backup.
-const NEXT_BACKUP: u64 = 600 + 60 + RESUMES;
-
 /// What the checks remember.
 pub(super) struct Seen {
     dice: Dice,
@@ -36,7 +32,7 @@ pub(super) struct Seen {
     snapshot: (u64, u64),
     /// Revisions that the vault's log has reached, with their timelines.
     logged: Vec<(Bytes, i64)>,
-    /// When each agent last had no problem that was news to the receiver, and the last that was none.
+    /// For each agent: when it last had nothing new to tell, and the last problem that was told.
     healthy: [(u64, String); 3],
     /// When etcd last had room.
     had_room: u64,
@@ -59,33 +55,6 @@ fn require(holds: bool, what: &str, detail: impl FnOnce() -> String) -> Result<(
     if holds { Ok(()) } else { Err(Violation { what: what.to_owned(), detail: detail() }) }
 }
 
-/// For how many seconds after its end a fault explains a node's problem.
-fn explains(fault: Fault, kind: Kind, node: usize) -> Option<u64> {
-    let is_down = |store| fault.outage(store, node).is_some();
-    let is_etcd = matches!(fault, Fault::EtcdDown(_)) || fault.forks();
-    let is_loss = matches!(fault, Fault::LostObject(..));
-    let is_clock = matches!(fault, Fault::ClockJump(..));
-    let is_vault = is_down(VAULT) || fault == Fault::KmsDown;
-    let (is_cause, lasts) = match kind {
-        // Only a backup ends these.
-        _ if is_loss || fault.forks() => (kind != Kind::Thread, 2 * NEXT_BACKUP),
-        // Another agent has found it, and the vault has passed it on.
-        Kind::Other => (true, 2 * NEXT_BACKUP),
-        Kind::LogUpload => (is_down(VAULT), RESUMES),
-        Kind::LogWatch => (is_etcd, RESUMES),
-        Kind::LogChain | Kind::LogStart => (is_vault, RESUMES),
-        Kind::LogTakeover => (is_vault || is_etcd, RESUMES),
-        Kind::ReplicaCopy => (is_vault || is_down(REPLICA), RESUMES),
-        Kind::ReplicaLog | Kind::ReplicaLoss => (is_down(VAULT) || is_down(REPLICA), RESUMES),
-        Kind::ClockSkew => (is_clock, NEXT_BACKUP),
-        Kind::BackupFailed => (is_vault || is_etcd || is_clock, RESUMES),
-        Kind::Overdue => (is_clock || is_vault || is_etcd || fault.stops().is_some(), NEXT_BACKUP),
-        Kind::LogIncident => (matches!(fault, Fault::Compact | Fault::NoSpace), 2 * NEXT_BACKUP),
-        _ => (false, 0),
-    };
-    is_cause.then_some(lasts)
-}
-
 impl World<'_> {
     pub(super) async fn check(&mut self, now: u64, is_step: bool) -> Result<(), Violation> {
         let at = |Violation { what, detail }| Violation {
@@ -105,11 +74,6 @@ impl World<'_> {
 
     pub(super) fn all_are_healthy(&self) -> bool {
         self.nodes.iter().flat_map(|node| &node.process).all(|process| process.pages.health().0)
-    }
-
-    /// Whether two histories may compete, or a person has only just chosen one.
-    fn waits_for_person(&self, now: u64, window: u64) -> bool {
-        self.schedule.may_compete(now) && now <= PERSON + window
     }
 
     fn check_problems(&self, now: u64) -> Result<(), Violation> {
@@ -135,73 +99,13 @@ impl World<'_> {
                 if metrics.split_once(&label).is_none_or(|(_, count)| count.starts_with('0')) {
                     continue;
                 }
-                // Any other fault may have kept the agent from ending it.
-                let has_cause = self.schedule.faults(now, END).any(|fault| {
-                    explains(fault, *kind, node).is_some_and(|lasts| {
-                        !self.is_quiet(now, lasts, |_| true) || self.waits_for_person(now, lasts)
-                    })
-                });
                 let what = format!("the problem {} has no cause", kind.name());
-                require(has_cause, &what, || format!("agent {node} says: {page}"))?;
+                require(self.schedule.explains(now, *kind, node), &what, || {
+                    format!("agent {node} says: {page}")
+                })?;
             }
         }
         Ok(())
-    }
-
-    fn is_quiet(&self, now: u64, window: u64, disturbs: impl Fn(Fault) -> bool) -> bool {
-        !self.schedule.faults(now, window).any(disturbs)
-    }
-
-    /// Whether some agent has had all that it needs to write to a store, for so many seconds.
-    fn can_write(&self, now: u64, window: u64, store: usize) -> bool {
-        let is_able = |node| {
-            let is_away =
-                |fault: Fault| fault.stops() == Some(node) || fault.outage(VAULT, node).is_some();
-            // Only an agent that was there before the KMS failed has the keys.
-            let lacks_keys = !self.is_quiet(now, window, |fault| fault == Fault::KmsDown)
-                && !self.is_quiet(now, END, is_away);
-            // Without the vault, only the writer of the log goes on, and only from its own spool.
-            let is_restart =
-                |fault| self.nodes.len() == 1 && matches!(fault, Fault::Crash(_) | Fault::Stop(_));
-            let has_changed = |fault: Fault| {
-                !is_restart(fault)
-                    && !matches!(fault, Fault::StoreDown(_, None, _) | Fault::KmsDown)
-            };
-            let lacks_epoch = !self
-                .is_quiet(now, window, |fault| fault.outage(VAULT, node).is_some())
-                && !self.is_quiet(now, NEXT_BACKUP, has_changed);
-            !lacks_keys
-                && !lacks_epoch
-                && self.is_quiet(now, window, |fault| {
-                    fault.stops() == Some(node)
-                        || fault.outage(store, node).is_some()
-                        || fault.stops_member(node)
-                })
-        };
-        let members = 0..lock(&self.etcd).started_ms.len();
-        let up = members
-            .clone()
-            .filter(|it| self.is_quiet(now, window, |fault| fault.stops_member(*it)));
-        // A loss or a gap is mended by a backup, which needs the vault.
-        let needs_backup = |fault: Fault| matches!(fault, Fault::LostObject(..) | Fault::Restore);
-        // No standby copies the log for a writer that cannot reach the replica. And an agent that
-        // has opened the vault at its start needs it until it has begun an epoch.
-        let is_cut_off = |fault| matches!(fault, Fault::StoreDown(REPLICA, ..));
-        let is_early = |&Step(fault, at, _): &Step| {
-            let began =
-                |it: &Step| it.0.stops().is_some() && (it.1 + it.2..it.1 + it.2 + 60).contains(&at);
-            matches!(fault, Fault::StoreDown(VAULT, ..)) && self.schedule.steps.iter().any(began)
-        };
-        if store == REPLICA
-            && (!self.is_quiet(now, window, is_cut_off) || self.schedule.steps.iter().any(is_early))
-        {
-            return false;
-        }
-        up.count() * 2 > members.len()
-            && now >= window
-            && (0..self.nodes.len()).any(is_able)
-            && self.is_quiet(now, window.max(NEXT_BACKUP), needs_backup)
-            && !self.waits_for_person(now, window)
     }
 
     fn check_reclaim(&mut self, now: u64) -> Result<(), Violation> {
@@ -211,8 +115,8 @@ impl World<'_> {
             self.seen.had_room = now;
         }
         let is_possible = self.schedule.reclaims
-            && self.can_write(now, window.min(now), VAULT)
-            && self.is_quiet(now, window, |fault| {
+            && self.schedule.can_write(now, window.min(now), VAULT)
+            && self.schedule.is_quiet(now, window, |fault| {
                 !matches!(fault, Fault::KmsDown | Fault::Compact | Fault::NoSpace)
             });
         let since = self.seen.had_room;
@@ -239,7 +143,7 @@ impl World<'_> {
             }
             let (since, agent) = (*healthy, || format!("agent {} says: {page}", node.number));
             require(now <= since + RESUMES, "the receiver knows of no problem", agent)?;
-            let can_tell = self.is_quiet(now, RESUMES, |fault| fault != Fault::NoSpace);
+            let can_tell = self.schedule.is_quiet(now, RESUMES, |fault| fault != Fault::NoSpace);
             let is_full = now > self.seen.had_room + RESUMES;
             require(
                 needs_care || !is_full || !can_tell,
@@ -248,8 +152,9 @@ impl World<'_> {
             )?;
         }
         // What an agent has told is in its state file.
-        let has_forgotten =
-            self.has_had_fault(now, |it| matches!(it, Fault::LostDisk(_) | Fault::OldDisk(..)));
+        let has_forgotten = self
+            .schedule
+            .has_had_fault(now, |it| matches!(it, Fault::LostDisk(_) | Fault::OldDisk(..)));
         // Many elections need care for an hour.
         let elections = self
             .schedule
@@ -271,14 +176,11 @@ impl World<'_> {
         )
     }
 
-    fn has_had_fault(&self, now: u64, is_meant: impl Fn(Fault) -> bool) -> bool {
-        !self.is_quiet(now, END, is_meant)
-    }
-
     /// Restores two states of a store. Gives for how many seconds it has lacked something that etcd
     /// has acknowledged.
     async fn exposure(&mut self, now: u64, store: usize) -> Result<u64, Violation> {
-        let has_lost = self.has_had_fault(now, |fault| matches!(fault, Fault::LostObject(..)));
+        let has_lost =
+            self.schedule.has_had_fault(now, |fault| matches!(fault, Fault::LostObject(..)));
         let (mut newest, mut claimed_ms) = (None, None);
         if let Ok(mut vault) = self.outside.open(store).await
             && let Ok(stored) = Restorable::of(vault.chain(), Scope::All).await
@@ -307,6 +209,7 @@ impl World<'_> {
         let lacked_ms = self.outside.clock.now_ms() - i64::try_from(lacks.as_millis()).unwrap();
         let is_true = claimed_ms.is_none_or(|claimed| claimed.time_ms <= lacked_ms)
             || self
+                .schedule
                 .has_had_fault(now, |fault| matches!(fault, Fault::ClockJump(..)) || fault.forks());
         require(is_true, "the recovery point is too late", || {
             format!("{claimed_ms:?}, {lacked_ms}")
@@ -335,7 +238,7 @@ impl World<'_> {
             let exposure = self.exposure(now, store).await?;
             let what =
                 ["the log to the vault has stopped", "the log to the replica has stopped"][store];
-            require(exposure <= 60 || !self.can_write(now, RESUMES, store), what, || {
+            require(exposure <= 60 || !self.schedule.can_write(now, RESUMES, store), what, || {
                 format!("{exposure} s")
             })?;
             exposures.push(exposure);
@@ -347,7 +250,7 @@ impl World<'_> {
             running.any(|process| process.started.elapsed().as_secs() > RECOVERY_POINT);
         // The agent looks for silent losses every five minutes.
         let is_hidden =
-            !self.is_quiet(now, 300 + RESUMES, |it| matches!(it, Fault::LostObject(..)));
+            !self.schedule.is_quiet(now, 300 + RESUMES, |it| matches!(it, Fault::LostObject(..)));
         let is_kept = exposures[VAULT] <= RECOVERY_POINT || is_hidden;
         require(is_kept || !is_watched || !self.all_are_healthy(), "/healthz is wrongly ok", lags)?;
 
@@ -359,10 +262,11 @@ impl World<'_> {
             self.seen.snapshot = (newest, now);
         }
         let since = self.seen.snapshot.1;
-        let is_recent = now <= since + NEXT_BACKUP || !self.can_write(now, NEXT_BACKUP, VAULT);
+        let is_recent =
+            now <= since + NEXT_BACKUP || !self.schedule.can_write(now, NEXT_BACKUP, VAULT);
         require(is_recent, "backups have stopped", || format!("since {since} s"))?;
         // The vault cannot know which of two clusters counts.
-        let is_kept = is_kept || self.waits_for_person(now, RESUMES);
+        let is_kept = is_kept || self.schedule.waits_for_person(now, RESUMES);
         let has_stopped = |node| {
             let is_over = |&Step(fault, at, lasts): &Step| {
                 fault == Fault::Stop(node) && (at + 40..=at + lasts).contains(&now)
@@ -371,7 +275,7 @@ impl World<'_> {
         };
         // Only an agent that writes the log and reaches the vault can say that it stops.
         let is_missed = (0..self.nodes.len()).all(has_stopped)
-            && self.is_quiet(now, NEXT_BACKUP, |fault| !matches!(fault, Fault::Stop(_)));
+            && self.schedule.is_quiet(now, NEXT_BACKUP, |fault| !matches!(fault, Fault::Stop(_)));
         let is_kept = is_kept && !is_missed;
         if is_kept && now < END {
             return Ok(());
@@ -379,7 +283,7 @@ impl World<'_> {
         let mut status = self.outside.status(&vault).await;
         require(is_kept || !status.is_empty(), "status is wrongly ok", lags)?;
         // Nothing brings a lost part of the log back.
-        if self.has_had_fault(now, |fault| matches!(fault, Fault::LostObject(..))) {
+        if self.schedule.has_had_fault(now, |fault| matches!(fault, Fault::LostObject(..))) {
             status.retain(|problem| !problem.contains("cannot restore all of its window"));
         }
         require(now < END || status.is_empty(), "status stays bad", || status.join("; "))

@@ -70,7 +70,7 @@ pub(super) struct Step(pub(super) Fault, pub(super) u64, pub(super) u64);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Schedule {
     pub(super) seed: u64,
-    /// Each has an agent. Two agents have three members.
+    /// The number of agents.
     pub(super) nodes: usize,
     pub(super) has_replica: bool,
     /// One bit for each node whose hooks name the receiver.
@@ -172,6 +172,10 @@ impl Schedule {
         }
     }
 
+    pub(super) fn members(&self) -> usize {
+        if self.nodes == 1 { 1 } else { 3 }
+    }
+
     pub(super) fn has_hooks(&self, node: usize) -> bool {
         self.hooks >> node & 1 == 1
     }
@@ -180,15 +184,6 @@ impl Schedule {
     pub(super) fn faults(&self, now: u64, window: u64) -> impl Iterator<Item = Fault> + '_ {
         let is_near = move |Step(_, at, lasts): &&Step| *at <= now && now <= at + lasts + window;
         self.steps.iter().filter(is_near).map(|step| step.0)
-    }
-
-    /// Whether two histories may compete by now. Beside sound agents, a clone never gets the vault.
-    pub(super) fn may_compete(&self, now: u64) -> bool {
-        let disturbs = |fault| !matches!(fault, Fault::Clone | Fault::Compact);
-        self.steps.iter().filter(|step| step.1 <= now).any(|&Step(fault, at, lasts)| match fault {
-            Fault::Clone => self.faults(at + lasts, lasts + 300).any(disturbs),
-            _ => matches!(fault, Fault::Rollback(_)),
-        })
     }
 
     /// The schedules with one thing less.

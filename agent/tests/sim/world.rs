@@ -4,9 +4,10 @@ use super::dice::Dice;
 use super::etcd::{Disk, Etcd};
 use super::history::{History, State};
 use super::invariants::Seen;
+use super::needs::PERSON;
 use super::node::{Files, Node, SimClock};
 use super::receiver::Receiver;
-use super::schedule::{CALM, END, Fault, Object, Schedule, Step, VAULT};
+use super::schedule::{END, Fault, Object, Schedule, Step, VAULT};
 use super::{Trace, Violation, judge, lock};
 use crate::support::kms::Kms;
 use bytes::Bytes;
@@ -25,8 +26,6 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 pub(super) const ADDRESSES: [&str; 2] = ["s3://vault/etcd", "s3://replica/etcd"];
-/// When a person looks at two histories that compete.
-pub(super) const PERSON: u64 = CALM + 300;
 
 /// What all nodes share.
 pub(super) struct Outside {
@@ -77,7 +76,7 @@ impl<'a> World<'a> {
         for key in 0..12 {
             history.write([(format!("/config/{key}").into(), Some(("set".into(), 0)))]);
         }
-        let disk = Disk::new(0x100, if schedule.nodes == 1 { 1 } else { 3 }, history);
+        let disk = Disk::new(0x100, schedule.members(), history);
         let etcd = Arc::new(Mutex::new(Etcd::new(disk)));
         let nodes = (0..schedule.nodes).map(|number| Node::new(number, &etcd, &outside)).collect();
         let (earlier, clones, old_files, old_disks) = Default::default();
