@@ -53,7 +53,8 @@ impl Round<'_> {
         let login = client_config(&self.config.etcd)?;
         // A new client reads the certificates again, as those for the old addresses will.
         let client = Client::lazy(login.at(&taken.choice.endpoint))?;
-        let members = Roster::ask(client.any(), false).await?.members;
+        let members = Roster::ask(client.any(), false).await.map(|it| it.members);
+        let members = members.unwrap_or_default();
         let peers = Vec::from_iter(members.iter().flat_map(|it| it.peer_urls.clone()));
         let mut own = Vec::from_iter(members.into_iter().flat_map(|it| it.client_urls));
         own.extend(self.config.etcd.endpoints.iter().cloned());

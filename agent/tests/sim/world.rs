@@ -96,33 +96,37 @@ impl<'a> World<'a> {
     }
 
     pub(super) async fn run(mut self) -> Result<(), Violation> {
-        for now in 0..=END {
-            sleep_until(self.outside.trace.began + Duration::from_secs(now)).await;
-            let mut is_step = now == 0;
-            for (place, &Step(fault, at, lasts)) in self.schedule.steps.iter().enumerate() {
-                self.prepare(place, fault, at.saturating_sub(now));
-                if now == at {
-                    tracing::error!(?fault, "BEGINS");
-                    self.begin(place, fault).await;
-                }
-                if now == at + lasts {
-                    tracing::error!(?fault, "ENDS");
-                    self.end(place, fault).await;
-                }
-                is_step |= now == at || now == at + lasts;
-            }
-            if self.start_and_stop(now).await || is_step {
-                self.set_conditions(now);
-            }
-            for etcd in [&self.etcd].into_iter().chain(self.clones.values().map(|it| &it.0)) {
-                write(&mut lock(etcd), &mut self.clients, now);
-            }
-            if now == PERSON && self.schedule.may_compete(now) && !self.all_are_healthy() {
-                self.take_over();
-            }
-            self.check(now, is_step).await?;
+        for second in 0..=END {
+            sleep_until(self.outside.trace.began + Duration::from_secs(second)).await;
+            self.step(second).await?;
         }
         Ok(())
+    }
+
+    async fn step(&mut self, now: u64) -> Result<(), Violation> {
+        let mut is_step = now == 0;
+        for (place, &Step(fault, at, lasts)) in self.schedule.steps.iter().enumerate() {
+            self.prepare(place, fault, at.saturating_sub(now));
+            if now == at {
+                tracing::error!(?fault, "BEGINS");
+                self.begin(place, fault).await;
+            }
+            if now == at + lasts {
+                tracing::error!(?fault, "ENDS");
+                self.end(place, fault).await;
+            }
+            is_step |= now == at || now == at + lasts;
+        }
+        if self.start_and_stop(now).await || is_step {
+            self.set_conditions(now);
+        }
+        for etcd in [&self.etcd].into_iter().chain(self.clones.values().map(|it| &it.0)) {
+            write(&mut lock(etcd), &mut self.clients, now);
+        }
+        if now == PERSON && self.schedule.may_compete(now) && !self.all_are_healthy() {
+            self.take_over();
+        }
+        self.check(now, is_step).await
     }
 
     /// Whether any cluster has had this state.
