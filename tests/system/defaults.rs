@@ -12,6 +12,7 @@ use holdfast_tests::pki::Pki;
 use holdfast_tests::site::{Login, Site};
 use holdfast_tests::workload::eventually;
 use std::fs;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 async fn revision(etcd: &Etcd) -> i64 {
@@ -142,6 +143,12 @@ async fn a_member_that_takes_no_login_from_here_may_be_serving() {
     user.expect(&copy, 0, "--trusted-ca-file /PATH/TO/ca.crt --client-cert-auth");
 }
 
+/// The objects that describe the vault's snapshots.
+fn bodies(user: &User) -> Vec<PathBuf> {
+    let list = |folder| fs::read_dir(folder).unwrap().map(|it| it.unwrap().path());
+    Vec::from_iter(list(user.site.path("vault/c")).flat_map(|it| list(it.join("body"))))
+}
+
 #[tokio::test]
 async fn a_copy_needs_take_over_while_the_cluster_of_a_cron_job_shows_life() {
     let cases =
@@ -154,14 +161,11 @@ async fn a_copy_needs_take_over_while_the_cluster_of_a_cron_job_shows_life() {
         let member = "--name staging --peer-url http://127.0.0.1:2380 --data-dir staging";
         user.expect(&format!("restore {FROM} {member}"), 0, "");
         if has_stored {
-            let bodies = || {
-                let list = |folder| fs::read_dir(folder).unwrap().map(|it| it.unwrap().path());
-                Vec::from_iter(list(user.site.path("vault/c")).flat_map(|it| list(it.join("body"))))
-            };
-            let earlier = bodies();
+            let earlier = bodies(&user);
             write(&production.client(), [put("order", "1", 0)]).await;
             user.expect(&format!("backup {TO}"), 0, "");
-            let lost = bodies().into_iter().filter(|body| loses_body && !earlier.contains(body));
+            let lost =
+                bodies(&user).into_iter().filter(|body| loses_body && !earlier.contains(body));
             lost.for_each(|body| fs::remove_file(body).unwrap());
         }
         let data_dir = user.site.path("staging");
@@ -180,22 +184,30 @@ async fn a_copy_needs_take_over_while_the_cluster_of_a_cron_job_shows_life() {
     }
 }
 
-/// The vault's cluster had the CA 0. A node is rebuilt under the old member's name, and a server at
-/// that member's address refuses its certificate.
 #[tokio::test]
-async fn only_a_server_of_another_ca_beside_a_node_with_the_stored_one_is_a_new_installation() {
+async fn a_copy_waits_for_take_over_if_no_snapshot_names_the_members() {
+    let production = Etcd::start(any_etcd()).await;
+    let user = User::of(&production);
+    write(&production.client(), [put("owner", "production", 0)]).await;
+    user.expect(&format!("backup {TO} --init"), 0, "");
+    let member = "--name staging --peer-url http://127.0.0.1:2380 --data-dir staging";
+    user.expect(&format!("restore {FROM} {member}"), 0, "");
+    bodies(&user).into_iter().for_each(|body| fs::remove_file(body).unwrap());
+
+    let data_dir = user.site.path("staging");
+    let staging = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data_dir)).await;
+    let (vault, keys) = (user.site.path("vault"), user.site.keys());
+    let backup = format!("backup --to {} --keys {}", vault.display(), keys.display());
+    User::of(&staging).expect(&backup, 1, "no snapshot of the vault's cluster can be read");
+}
+
+/// The vault's cluster had the CA 0, and a second member. A copy is restored under the first one's
+/// name, while the server at that member's address has begun to refuse its certificate.
+#[tokio::test]
+async fn a_server_that_refuses_the_agent_counts_as_the_earlier_cluster() {
     const SECOND: &str = "https://127.0.0.1:2";
-    const NEW: &str = "https://127.0.0.1:1";
-    let pkis = [(); 3].map(|()| Arc::new(Pki::new()));
-    for (own, shown, peer_url, is_refused) in [
-        (1, 0, Some(SECOND), true),
-        (0, 0, Some(SECOND), true),
-        (1, 2, Some(SECOND), true),
-        (0, 2, Some(SECOND), false),
-        (0, 2, Some(NEW), true),
-        // As etcd's default, which every machine has.
-        (0, 2, None, true),
-    ] {
+    let pkis = [(); 2].map(|()| Arc::new(Pki::new()));
+    for (shown, peer_url) in [(0, "https://127.0.0.1:1"), (1, SECOND)] {
         let options = Options::new(any_etcd());
         let (mut old, site) = (Etcd::start_with(options.with_tls(&pkis[0])).await, Site::on_disk());
         write(&old.client(), [put("owner", "production", 0)]).await;
@@ -206,30 +218,28 @@ async fn only_a_server_of_another_ca_beside_a_node_with_the_stored_one_is_a_new_
         site.init().await;
         site.back_up().await;
         old.kill().await;
-        let peer_url = peer_url.map_or_else(|| old.peer_url(), str::to_owned);
-        let data_dir = site.restore("rebuilt", "3.6", &["--peer-url", &peer_url]).await;
+        let data_dir = site.restore("rebuilt", "3.6", &["--peer-url", peer_url]).await;
 
         let pair = pkis[shown].server();
         old.flags().extend([
             format!("--cert-file={}", pair.cert.display()),
             format!("--key-file={}", pair.key.display()),
-            format!("--trusted-ca-file={}", pkis[2].ca().display()),
+            format!("--trusted-ca-file={}", pkis[1].ca().display()),
         ]);
         old.spawn();
-        let login = client_config(vec![old.endpoint()], Some(&pkis[2]));
+        let login = client_config(vec![old.endpoint()], Some(&pkis[1]));
         eventually(async || probe::certificates(&login, &old.endpoint()).await).await;
 
-        let options = Options::new(any_etcd()).with_data_dir(&data_dir).with_tls(&pkis[own]);
+        let options = Options::new(any_etcd()).with_data_dir(&data_dir).with_tls(&pkis[0]);
         let (rebuilt, node) = (Etcd::start_with(options).await, site.neighbour());
-        node.configure_agent(&rebuilt, Login { pki: Some(&pkis[own]), ..Login::default() });
+        node.configure_agent(&rebuilt, Login { pki: Some(&pkis[0]), ..Login::default() });
         let config = node.path("agent.yaml").display().to_string();
         let ran = node.run(&["backup", "--config", &config]).await;
-        let found = (ran.code, ran.err.contains("answers at"));
-        assert_eq!(found, (is_refused.into(), is_refused), "{own} {shown} {peer_url}\n{}", ran.err);
+        assert!(ran.code == 1 && ran.err.contains("answers at"), "{peer_url}\n{}", ran.err);
 
         old.kill().await;
         let again = node.run(&["backup", "--config", &config]).await;
-        assert_eq!(again.code, ran.code, "a restart of the earlier cluster lets no copy in");
+        assert_eq!(again.code, 1, "a restart of the earlier cluster lets no copy in");
     }
 }
 

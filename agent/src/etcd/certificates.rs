@@ -51,17 +51,12 @@ impl Link {
     /// All certificates in a PEM file, which may hold a private key too.
     pub(crate) fn of_file(path: &Path) -> Result<Vec<Link>, String> {
         let content = PemSource::File(path.to_owned()).read().map_err(|error| error.to_string())?;
-        Ok(Link::of_pem(&content))
-    }
-
-    /// All certificates in a file's content, which may be anything.
-    pub(crate) fn of_pem(content: &[u8]) -> Vec<Link> {
-        let blocks = Pem::iter_from_buffer(content).filter_map(Result::ok);
-        blocks.filter_map(|block| Link::of_der(&Zeroizing::new(block.contents))).collect()
+        let blocks = Pem::iter_from_buffer(&content).filter_map(Result::ok);
+        Ok(blocks.filter_map(|block| Link::of_der(&Zeroizing::new(block.contents))).collect())
     }
 
     /// Whether it names this authority as its issuer. No signature is checked.
-    pub(crate) fn has_issued(&self, other: &Link) -> bool {
+    fn has_issued(&self, other: &Link) -> bool {
         let (Name(own, own_key), Name(named, named_key)) = (&self.subject, &other.issuer);
         own == named && own_key.as_ref().zip(named_key.as_ref()).is_none_or(|(a, b)| a == b)
     }

@@ -13,7 +13,6 @@ use holdfast_policies::duration::millis;
 use holdfast_policies::history::{self, Admission, Doubts};
 use holdfast_restore::evidence::is_refused;
 use holdfast_vault::Vault;
-use holdfast_vault::proto::Facts;
 use holdfast_vault::snapshot::{IfSuspect, Outcome, SnapshotOptions};
 
 pub(super) fn postponed(endpoint: String, reason: String) -> RoundError {
@@ -64,7 +63,7 @@ impl Round<'_> {
     ) -> Result<bool, RoundError> {
         Ok(!self.context.outvoted().is_empty()
             && !self.link.is_outsider()
-            && cluster_facts(vault).await?.etcd_cluster_id == status.cluster_id
+            && vault.newest_facts().await?.etcd_cluster_id == status.cluster_id
             && rival::is_lease_renewed(&self.connect().await?, vault).await?)
     }
 
@@ -78,7 +77,7 @@ impl Round<'_> {
         }
         let Target { client, choice, .. } = self.choose().await?;
         // Another cluster id begins a lineage anyway.
-        if ![0, choice.status.cluster_id].contains(&cluster_facts(vault).await?.etcd_cluster_id) {
+        if ![0, choice.status.cluster_id].contains(&vault.newest_facts().await?.etcd_cluster_id) {
             return Ok(None);
         }
         let refused = ClusterMark { is_twin: true, ..mark(vault, &choice.status) };
@@ -114,7 +113,7 @@ impl Round<'_> {
             return Ok(None);
         }
         let Target { client, choice, .. } = self.choose().await?;
-        let may_be_copy = cluster_facts(vault).await?.etcd_cluster_id == choice.status.cluster_id
+        let may_be_copy = vault.newest_facts().await?.etcd_cluster_id == choice.status.cluster_id
             && rival::is_full(&client).await
             && copy::is_possible(self.context, &client, vault).await?;
         if may_be_copy && !self.takes_over {
@@ -158,7 +157,7 @@ impl Round<'_> {
         if !is_doubted && !has_shrunk {
             return Ok(None);
         }
-        found.evidence.base.cluster_id = cluster_facts(vault).await?.etcd_cluster_id;
+        found.evidence.base.cluster_id = vault.newest_facts().await?.etcd_cluster_id;
         found.evidence.source.cluster_id = status.cluster_id;
         // Only a cluster with the vault's data is refused beside a living writer.
         let has_old_data =
@@ -256,16 +255,4 @@ impl Round<'_> {
 pub(super) fn mark(vault: &Vault, status: &MemberStatus) -> ClusterMark {
     let lineage = vault.head().lineage.clone().unwrap_or_default().lineage_id;
     ClusterMark::new(&lineage, status.cluster_id, status.raft_term)
-}
-
-/// Which cluster the vault's timeline is of: the facts of its newest snapshot that can be read.
-pub(super) async fn cluster_facts(vault: &Vault) -> Result<Facts, RoundError> {
-    let lineage = vault.head().lineage.clone().unwrap_or_default().lineage_id;
-    for entry in vault.chain().catalogue().entries().rev().filter(|it| it.lineage_id == lineage) {
-        match vault.facts(entry).await {
-            Err(error) if error.is_lost_or_unavailable() => {}
-            read => return Ok(read?),
-        }
-    }
-    Ok(Facts::default())
 }

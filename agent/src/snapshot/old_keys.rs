@@ -42,7 +42,7 @@ impl Round<'_> {
         alarms: &mut Vec<Alarm>,
     ) -> Result<Option<String>, RoundError> {
         let stored = vault.newest_facts().await?;
-        // The facts of a damaged snapshot are empty.
+        // The facts are empty if no snapshot can be read.
         let is_other = ![0, taken.choice.status.cluster_id].contains(&stored.etcd_cluster_id);
         if vault.relief_of().is_some() || is_other {
             return Ok(None);

@@ -1,19 +1,18 @@
 //! Whether the cluster whose history a newcomer would displace still lives. Unlike the revision
 //! log, these signs also show where only cron jobs write to the vault.
 
-use super::admission::{cluster_facts, postponed};
+use super::admission::postponed;
 use super::take::MemberSnapshot;
 use super::{Round, RoundError};
-use crate::etcd::certificates::Link;
 use crate::etcd::survey::client_config;
-use futures::future::join_all;
-use holdfast_api::client::{Client, ClientConfig, Roster, probe};
-use holdfast_restore::control_plane::coverage::StoredNodes;
+use holdfast_api::client::{Client, Roster};
 use holdfast_restore::recover::leader::{self, Occupant, Occupied};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
 use holdfast_vault::proto::{CatalogueEntry, Facts};
-use tokio::time::timeout;
+
+const UNREADABLE: &str = "it was restored, and no snapshot of the vault's cluster can be read to ask \
+                          that cluster's members. If they are gone, run `holdfast backup --take-over`";
 
 impl Round<'_> {
     /// A sign of life of the cluster that has stored the vault's newest snapshot, if that is
@@ -24,7 +23,12 @@ impl Round<'_> {
         vault: &Vault,
         taken: &MemberSnapshot,
     ) -> Result<Option<String>, RoundError> {
-        let (facts, own_id) = (cluster_facts(vault).await?, taken.choice.status.cluster_id);
+        let Some(newest) = vault.chain().catalogue().latest() else { return Ok(None) };
+        let is_given_up = taken.lost_after_ms() == Some(newest.taken_ms);
+        let (facts, own_id) = (vault.newest_facts().await?, taken.choice.status.cluster_id);
+        if facts == Facts::default() && taken.was_restored() && !is_given_up {
+            return Err(postponed(taken.choice.endpoint.clone(), UNREADABLE.to_owned()));
+        }
         // An empty etcd that was backed up by mistake has no claim to the vault.
         let is_empty = facts.key_count == 0 && taken.restored().is_none();
         if is_empty || [0, own_id].contains(&facts.etcd_cluster_id) {
@@ -32,85 +36,46 @@ impl Round<'_> {
         }
         // What this agent has stored itself shows no other writer.
         let own = self.state.followed.as_ref().and(self.state.snapshot.as_ref());
-        let newest = vault.chain().catalogue().latest();
-        let newest = newest.filter(|newest| own.is_none_or(|own| own.number != newest.number));
-        let moment = taken.restored().and_then(|restored| restored.moment);
-        match newest.zip(moment).and_then(stored_since) {
-            None => self.answering_member(vault, &facts, taken).await,
-            sign => Ok(sign),
+        let is_foreign = own.is_none_or(|own| own.number != newest.number);
+        let moment = taken.restored().and_then(|restored| restored.moment).filter(|_| is_foreign);
+        if let Some(sign) = moment.and_then(|moment| stored_since(newest, moment)) {
+            return Ok(Some(sign));
         }
+        let mut found = self.old_addresses(&facts, taken).await?.into_iter();
+        let living = found.find(|it| is_member(&it.occupant, facts.etcd_cluster_id, is_given_up));
+        Ok(living.map(|Occupied { name, url, .. }| {
+            format!("its member {} answers at {}", name.escape_debug(), url.escape_debug())
+        }))
     }
 
-    /// A closed server is the earlier cluster, perhaps with a new CA, unless two things show it to
-    /// be a new installation: this cluster has the address of another recorded member, and only
-    /// this one has the stored CA. A name shows nothing, since a copy may have any.
-    async fn answering_member(
+    /// What serves at the recorded members' addresses, except at those of this cluster.
+    async fn old_addresses(
         &self,
-        vault: &Vault,
         facts: &Facts,
         taken: &MemberSnapshot,
-    ) -> Result<Option<String>, RoundError> {
+    ) -> Result<Vec<Occupied>, RoundError> {
         let login = client_config(&self.config.etcd)?;
         // A new client reads the certificates again, as those for the old addresses will.
         let client = Client::lazy(login.at(&taken.choice.endpoint))?;
         let members = Roster::ask(client.any(), false).await.map(|it| it.members);
-        let members = members.unwrap_or_default();
-        let peers = Vec::from_iter(members.iter().flat_map(|it| it.peer_urls.clone()));
-        let mut own = Vec::from_iter(members.into_iter().flat_map(|it| it.client_urls));
-        own.extend(self.config.etcd.endpoints.iter().cloned());
-        for Occupied { name, url, occupant } in leader::occupied(&facts.members, &own, &login).await
-        {
-            let mut others = facts.members.iter().filter(|old| old.name != name);
-            let is_predecessor = match occupant {
-                Occupant::Cluster(id) => id.is_none_or(|id| id == facts.etcd_cluster_id),
-                Occupant::Closed => {
-                    !others.any(|old| leader::share_an_address(&peers, &old.peer_urls))
-                        || !has_other_authority(vault, &login, &own, &url).await?
-                }
-            };
-            if is_predecessor {
-                let (name, url) = (name.escape_debug(), url.escape_debug());
-                return Ok(Some(format!("its member {name} answers at {url}")));
-            }
-        }
-        Ok(None)
+        let own = members.unwrap_or_default().into_iter().flat_map(|it| it.client_urls);
+        let own = Vec::from_iter(own.chain(self.config.etcd.endpoints.iter().cloned()));
+        Ok(leader::occupied(&facts.members, &own, &login).await)
     }
 }
 
-/// Whether a CA among the nodes' files in the vault has issued the certificate of this cluster,
-/// which serves at `own`, and none of them has issued that of the server at `url`. What cannot be
-/// found out fails this backup only.
-async fn has_other_authority(
-    vault: &Vault,
-    login: &ClientConfig,
-    own: &[String],
-    url: &str,
-) -> Result<bool, RoundError> {
-    let stored = StoredNodes::usable(vault.chain()).await?;
-    let files = stored.current.iter().flat_map(|node| &node.files);
-    let authorities = Vec::from_iter(files.flat_map(|file| Link::of_pem(&file.content)));
-    let has_stored_issuer = async |url: &str| {
-        let shown = timeout(login.connect_timeout, probe::certificates(login, url)).await;
-        let chain = Vec::from_iter(shown.ok()?.ok()?.iter().filter_map(|der| Link::of_der(der)));
-        let is_issued = |link| authorities.iter().any(|authority| authority.has_issued(link));
-        (!chain.is_empty()).then(|| chain.iter().any(is_issued))
-    };
-    let own = own.iter().filter(|own| own.starts_with("https:")).map(|own| has_stored_issuer(own));
-    let (is_own_stored, other) =
-        (join_all(own).await.contains(&Some(true)), has_stored_issuer(url).await);
-    match other.filter(|_| is_own_stored || stored.unreadable.is_empty()) {
-        Some(is_other_stored) => Ok(is_own_stored && !is_other_stored),
-        None => {
-            let reason = "cannot compare its CA with the nodes' files in the vault. If it is not the \
-                          vault's cluster, run `holdfast backup --take-over`";
-            Err(postponed(url.to_owned(), reason.to_owned()))
-        }
+/// Whether the server at a member's address may be of the earlier cluster. One that refuses this
+/// agent is that cluster with a new CA, or a new installation. Only an operator can tell.
+fn is_member(occupant: &Occupant, cluster_id: u64, is_given_up: bool) -> bool {
+    match occupant {
+        Occupant::Cluster(id) => id.is_none_or(|id| id == cluster_id),
+        Occupant::Closed => !is_given_up,
     }
 }
 
 /// The restore may have read a replica that lagged, and its machine's clock may have been wrong. So
 /// both the commit and the time must be later.
-fn stored_since((newest, (commit, time_ms)): (&CatalogueEntry, (u64, i64))) -> Option<String> {
+fn stored_since(newest: &CatalogueEntry, (commit, time_ms): (u64, i64)) -> Option<String> {
     (newest.number > commit && newest.taken_ms > time_ms).then(|| {
         let (number, time) = (newest.number, text::time(newest.taken_ms));
         format!("it took snapshot {number} at {time}, after this one was restored")

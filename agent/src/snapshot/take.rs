@@ -125,11 +125,19 @@ impl MemberSnapshot {
 
     /// What Holdfast has noted when it made this cluster.
     pub(super) fn restored(&self) -> Option<Restored> {
-        let small = match &self.content {
-            Content::Whole(spooled) => &spooled.scan.small,
-            Content::Log(_) => return None,
-        };
-        Restored::read(small, self.choice.status.cluster_id)
+        self.last_restore().filter(|it| it.cluster_id == self.choice.status.cluster_id)
+    }
+
+    /// See [`Restored::lost_after_ms`].
+    pub(super) fn lost_after_ms(&self) -> Option<i64> {
+        self.last_restore()?.lost_after_ms
+    }
+
+    fn last_restore(&self) -> Option<Restored> {
+        match &self.content {
+            Content::Whole(spooled) => Restored::read(&spooled.scan.small),
+            Content::Log(_) => None,
+        }
     }
 
     /// A snapshot with this content.

@@ -225,7 +225,7 @@ impl<'a> World<'a> {
         let leases = leases.map(|kv| (kv.lease, (60, Instant::now()))).collect();
         let moment = Some((vault.head().number, self.outside.clock.now_ms()));
         let vault = Some(vault.access().cluster().to_string());
-        let restored = Some(Restored { cluster_id, vault, former_cluster_id: None, moment });
+        let restored = Some(Restored { cluster_id, vault, moment, ..Restored::default() });
         let members = lock(&self.etcd).started_ms.len();
         Some(Disk { leases, restored, ..Disk::new(cluster_id, members, history) })
     }

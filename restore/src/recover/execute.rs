@@ -137,7 +137,8 @@ impl Run<'_> {
                 };
                 let revision = survey.check_as_planned(&salvaged.report)?;
                 let bump = BumpDecision::decide(survey.request.bump, revision, served, now_ms);
-                let spec = RebuildSpec { bump_to: bump.map_err(failed)?.to, ..spec };
+                let restored = restore.restored.clone();
+                let spec = RebuildSpec { bump_to: bump.map_err(failed)?.to, restored, ..spec };
                 local::restore(salvaged, spec, place, now_ms).await?;
                 self.steps.leave(survey.damage.as_ref().and_then(Damage::pending));
                 self.steps.done("made a new cluster");

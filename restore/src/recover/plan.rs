@@ -300,6 +300,7 @@ impl Survey {
             bump: self.request.bump,
             restored: Some(Restored {
                 vault: Some(vault.access().cluster().to_string()),
+                lost_after_ms: vault.chain().catalogue().latest().map(|newest| newest.taken_ms),
                 ..Restored::default()
             }),
             prove_hash: true,

@@ -55,13 +55,15 @@ pub struct Restored {
     pub former_cluster_id: Option<u64>,
     /// The source's newest commit and the time in milliseconds, if the source may still run.
     pub moment: Option<(u64, i64)>,
+    /// Set by a recovery, whose operator has given the earlier cluster up: the time at which the
+    /// vault's newest snapshot was taken. It holds under any cluster id until there is a later one.
+    pub lost_after_ms: Option<i64>,
 }
 
 impl Restored {
-    /// Reads it, if it is about this cluster.
-    pub fn read(small: &SmallBuckets, cluster_id: u64) -> Option<Restored> {
-        let found: Restored = serde_json::from_slice(small.get(META, RESTORED)?).ok()?;
-        (found.cluster_id == cluster_id).then_some(found)
+    /// Reads it. It may be about another cluster.
+    pub fn read(small: &SmallBuckets) -> Option<Restored> {
+        serde_json::from_slice(small.get(META, RESTORED)?).ok()
     }
 
     /// Writes it.

@@ -152,9 +152,17 @@ impl From<crate::format::FormatError> for SnapshotError {
 }
 
 impl super::vault::Vault {
-    /// The facts of the newest snapshot; empty if there is none, or if its body is lost.
+    /// The facts of the newest readable snapshot of the present timeline; empty if it has none.
     pub async fn newest_facts(&self) -> Result<crate::proto::Facts, SnapshotError> {
-        Ok(base::Base::load(self.chain()).await?.facts().cloned().unwrap_or_default())
+        let catalogue = self.chain().catalogue();
+        let lineage = catalogue.latest().map(|latest| &latest.lineage_id);
+        for entry in catalogue.entries().rev().filter(|it| Some(&it.lineage_id) == lineage) {
+            match self.facts(entry).await {
+                Err(error) if error.is_lost_or_unavailable() => {}
+                read => return read,
+            }
+        }
+        Ok(crate::proto::Facts::default())
     }
 
     /// The facts of a snapshot.

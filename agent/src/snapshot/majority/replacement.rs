@@ -6,7 +6,7 @@ use crate::etcd::continuity::HistoryEnd;
 use crate::etcd::failures::{self, FailedMember, RUNBOOK};
 use crate::etcd::member::{Candidate, NoMember};
 use crate::etcd::vote::Dissent;
-use crate::snapshot::admission::{cluster_facts, mark};
+use crate::snapshot::admission::mark;
 use crate::snapshot::{MemberSnapshot, Round, RoundError};
 use holdfast_restore::evidence::is_refused;
 use holdfast_vault::Vault;
@@ -64,7 +64,7 @@ impl Round<'_> {
         });
         if silent.is_empty() && !voters.ids.is_empty()
             || self.takes_over
-            || cluster_facts(vault).await?.etcd_cluster_id != taken.choice.status.cluster_id
+            || vault.newest_facts().await?.etcd_cluster_id != taken.choice.status.cluster_id
         {
             return Ok(());
         }

@@ -9,16 +9,19 @@ mod identity;
 
 use std::fmt;
 
+use holdfast_core::meta::Restored;
 use holdfast_policies::outcome::{Kind, Noted, Permit};
 use holdfast_vault::Vault;
 use holdfast_vault::proto::Member;
 use serde::Serialize;
 
 use super::steps::{install_binary, write_files};
+use crate::database::export::Export;
 use crate::database::inspect::stored_revision;
 use crate::member::plan::BumpDecision;
 use crate::node::control_plane::collect::AGENT_UNIT;
 use crate::node::control_plane::rancher::Server;
+use crate::read::fetch::finish_export;
 use crate::read::point;
 use crate::read::select::Selected;
 use crate::read::state::StateReader;
@@ -28,6 +31,7 @@ use crate::recover::files::installation::Agent;
 use crate::recover::files::journal::{Journal, State, destination};
 use crate::recover::look::lineages;
 use crate::recover::look::survey::{Node, Request};
+use crate::recover::machine::addresses::is_local_url;
 use crate::recover::machine::services::Services;
 use crate::recover::plan::{
     PlannedFile, files_from, planned_files, print_files, source_title, state_from,
@@ -75,6 +79,8 @@ pub struct Preparation {
     members: Vec<Member>,
     goes_back: bool,
     now_ms: i64,
+    /// See [`Restored::lost_after_ms`].
+    lost_after_ms: Option<i64>,
     /// The state, the file for it and the revision that it is raised to; `None` without a reset.
     snapshot: Option<(StateReader, String, Option<i64>)>,
 }
@@ -169,6 +175,12 @@ impl Preparation {
         prepared.add_keys(vault.chain(), &contents, writers, must_have_all).await?;
         prepared.spare_folders_of_server();
 
+        // Nobody has named the lost members. A machine at a new address may be a rehearsal.
+        let has_old_address =
+            members.iter().flat_map(|it| &it.peer_urls).any(|it| is_local_url(it));
+        let newest = vault.chain().catalogue().latest().filter(|_| has_old_address);
+        let lost_after_ms = newest.map(|newest| newest.taken_ms);
+
         let revision = state.revision();
         let bump_to =
             bump_to(vault, selected, (revision, &server.path("db/etcd")), request).await?;
@@ -203,6 +215,7 @@ impl Preparation {
             members,
             goes_back: request.goes_back,
             now_ms: request.now_ms,
+            lost_after_ms,
             snapshot: path.map(|path| (state, path, bump_to)),
         }))
     }
@@ -236,7 +249,10 @@ impl Preparation {
         journal.protect(std::slice::from_ref(&to))?;
         let folder = to.with_file_name("");
         std::fs::create_dir_all(folder).map_err(cannot("create the folder of", &to))?;
-        crate::read::fetch::export(state, &to, *bump_to).await.map(drop).map_err(failed)
+        let mut small = state.small_buckets().await.map_err(failed)?;
+        Restored { lost_after_ms: self.lost_after_ms, ..Restored::default() }.write(&mut small);
+        let export = Export::begin(&to, small, state.trim_to).map_err(failed)?;
+        finish_export(state, export.for_new_cluster(*bump_to)).await.map(drop).map_err(failed)
     }
 }
 

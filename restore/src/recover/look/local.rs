@@ -110,7 +110,8 @@ fn folder_beside(dirs: &MemberDirs) -> &Path {
 /// Builds a new member in an empty directory.
 pub(crate) fn build(source: &Salvaged, spec: RebuildSpec, dir: &Path) -> Result<(), RecoverError> {
     let former_cluster_id = source.report.ids.map(|ids| ids.cluster_id);
-    let restored = Some(Restored { former_cluster_id, ..Restored::default() });
+    let lost_after_ms = spec.restored.as_ref().and_then(|planned| planned.lost_after_ms);
+    let restored = Some(Restored { former_cluster_id, lost_after_ms, ..Restored::default() });
     let (founding, spec) = (spec.founding.clone(), RebuildSpec { restored, ..spec });
     datadir::create_dirs(&FileSystem, dir).map_err(failed)?;
     let path = datadir::db_path(dir);

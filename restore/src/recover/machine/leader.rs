@@ -54,7 +54,7 @@ pub async fn occupied(members: &[Recorded], own: &[String], login: &ClientConfig
 }
 
 /// Whether two lists of URLs have a host and port in common.
-pub fn share_an_address(own: &[String], old: &[String]) -> bool {
+fn share_an_address(own: &[String], old: &[String]) -> bool {
     own.iter().any(|own| old.iter().any(|old| host_and_port(own) == host_and_port(old)))
 }
 
