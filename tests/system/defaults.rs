@@ -184,21 +184,35 @@ async fn a_copy_needs_take_over_while_the_cluster_of_a_cron_job_shows_life() {
     }
 }
 
+/// The copy writes until its raft index has passed the vault's, so that it looks like a later state.
 #[tokio::test]
-async fn a_copy_waits_for_take_over_if_no_snapshot_names_the_members() {
-    let production = Etcd::start(any_etcd()).await;
-    let user = User::of(&production);
-    write(&production.client(), [put("owner", "production", 0)]).await;
-    user.expect(&format!("backup {TO} --init"), 0, "");
-    let member = "--name staging --peer-url http://127.0.0.1:2380 --data-dir staging";
-    user.expect(&format!("restore {FROM} {member}"), 0, "");
-    bodies(&user).into_iter().for_each(|body| fs::remove_file(body).unwrap());
+async fn a_busy_copy_needs_take_over_also_if_snapshots_are_lost() {
+    const UNREADABLE: &str = "none of its snapshots can be read";
+    for (kept, bump, sign) in
+        [(1, "", "answers at"), (0, "", UNREADABLE), (0, " --bump none", UNREADABLE)]
+    {
+        let production = Etcd::start(any_etcd()).await;
+        let user = User::of(&production);
+        write(&production.client(), [put("owner", "production", 0)]).await;
+        user.expect(&format!("backup {TO} --init"), 0, "");
+        let first = Vec::from_iter(bodies(&user).into_iter().take(kept));
+        write(&production.client(), [put("order", "1", 0)]).await;
+        user.expect(&format!("backup {TO}"), 0, "");
+        let member = "--name staging --peer-url http://127.0.0.1:2380 --data-dir staging";
+        user.expect(&format!("restore {FROM} {member}{bump}"), 0, "");
+        let lost = bodies(&user).into_iter().filter(|body| !first.contains(body));
+        lost.for_each(|body| fs::remove_file(body).unwrap());
 
-    let data_dir = user.site.path("staging");
-    let staging = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data_dir)).await;
-    let (vault, keys) = (user.site.path("vault"), user.site.keys());
-    let backup = format!("backup --to {} --keys {}", vault.display(), keys.display());
-    User::of(&staging).expect(&backup, 1, "no snapshot of the vault's cluster can be read");
+        let data_dir = user.site.path("staging");
+        let staging = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data_dir)).await;
+        for _ in 0..20 {
+            write(&staging.client(), [put("test", "1", 0)]).await;
+        }
+        let (vault, keys) = (user.site.path("vault"), user.site.keys());
+        let backup = format!("backup --to {} --keys {}", vault.display(), keys.display());
+        User::of(&staging).expect(&backup, 1, sign);
+        user.expect(&format!("backup {TO}"), 0, "");
+    }
 }
 
 /// The vault's cluster had the CA 0, and a second member. A copy is restored under the first one's

@@ -1,7 +1,6 @@
 //! Whether the cluster whose history a newcomer would displace still lives. Unlike the revision
 //! log, these signs also show where only cron jobs write to the vault.
 
-use super::admission::postponed;
 use super::take::MemberSnapshot;
 use super::{Round, RoundError};
 use crate::etcd::survey::client_config;
@@ -11,8 +10,7 @@ use holdfast_restore::text;
 use holdfast_vault::Vault;
 use holdfast_vault::proto::{CatalogueEntry, Facts};
 
-const UNREADABLE: &str = "it was restored, and no snapshot of the vault's cluster can be read to ask \
-                          that cluster's members. If they are gone, run `holdfast backup --take-over`";
+const UNREADABLE: &str = "or it may: none of its snapshots can be read to find its members";
 
 impl Round<'_> {
     /// A sign of life of the cluster that has stored the vault's newest snapshot, if that is
@@ -26,8 +24,8 @@ impl Round<'_> {
         let Some(newest) = vault.chain().catalogue().latest() else { return Ok(None) };
         let is_given_up = taken.lost_after_ms() == Some(newest.taken_ms);
         let (facts, own_id) = (vault.newest_facts().await?, taken.choice.status.cluster_id);
-        if facts == Facts::default() && taken.was_restored() && !is_given_up {
-            return Err(postponed(taken.choice.endpoint.clone(), UNREADABLE.to_owned()));
+        if facts == Facts::default() && (taken.was_restored() || taken.restored().is_some()) {
+            return Ok((!is_given_up).then(|| UNREADABLE.to_owned()));
         }
         // An empty etcd that was backed up by mistake has no claim to the vault.
         let is_empty = facts.key_count == 0 && taken.restored().is_none();
@@ -62,6 +60,20 @@ impl Round<'_> {
         let own = Vec::from_iter(own.chain(self.config.etcd.endpoints.iter().cloned()));
         Ok(leader::occupied(&facts.members, &own, &login).await)
     }
+}
+
+/// Why a cluster cannot continue a timeline that has no snapshot left to compare it with: it was
+/// restored after that timeline began.
+pub(super) async fn restored_beside(
+    vault: &Vault,
+    taken: &MemberSnapshot,
+) -> Result<Option<String>, RoundError> {
+    let of_vault =
+        taken.restored().filter(|it| it.vault == Some(vault.access().cluster().to_string()));
+    let times = of_vault.and_then(|it| it.moment).zip(vault.head().lineage.as_ref());
+    let is_later = times.is_some_and(|((commit, _), lineage)| commit >= lineage.since_number);
+    let is_other = is_later && vault.newest_facts().await? == Facts::default();
+    Ok(is_other.then(|| "it was restored after the vault's timeline began".to_owned()))
 }
 
 /// Whether the server at a member's address may be of the earlier cluster. One that refuses this

@@ -4,6 +4,7 @@
 use super::admission::mark;
 use super::findings::{MOST_FINDINGS, committed_entry, lost_objects, raise_alarms};
 use super::old_keys::{Processes, compacted_end};
+use super::predecessor::restored_beside;
 use super::recognition::Recognition;
 use super::shortfall::{Cause, Records};
 use super::take::Content;
@@ -149,10 +150,10 @@ impl Round<'_> {
         alarms: &mut Vec<Alarm>,
     ) -> Result<Outcome, RoundError> {
         let (before, end) = (vault.head().lineage.clone(), compacted_end(vault, taken).await?);
-        let mut differs = None;
+        let mut differs = restored_beside(vault, taken).await?;
         if let Some(end) = end {
             self.check_hidden_loss(vault, taken).await?;
-            if options.left_log.is_none() {
+            if options.left_log.is_none() && differs.is_none() {
                 differs = self.compare_old_keys(vault, taken, (processes, end), alarms).await?;
             }
         }

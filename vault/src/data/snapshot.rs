@@ -154,15 +154,7 @@ impl From<crate::format::FormatError> for SnapshotError {
 impl super::vault::Vault {
     /// The facts of the newest readable snapshot of the present timeline; empty if it has none.
     pub async fn newest_facts(&self) -> Result<crate::proto::Facts, SnapshotError> {
-        let catalogue = self.chain().catalogue();
-        let lineage = catalogue.latest().map(|latest| &latest.lineage_id);
-        for entry in catalogue.entries().rev().filter(|it| Some(&it.lineage_id) == lineage) {
-            match self.facts(entry).await {
-                Err(error) if error.is_lost_or_unavailable() => {}
-                read => return read,
-            }
-        }
-        Ok(crate::proto::Facts::default())
+        newest_facts(self.chain()).await
     }
 
     /// The facts of a snapshot.
@@ -176,6 +168,18 @@ impl super::vault::Vault {
     ) -> Result<crate::proto::Facts, SnapshotError> {
         Ok(read_body(self.chain(), entry).await?.body.facts.unwrap_or_default())
     }
+}
+
+#[crate::boxed]
+async fn newest_facts(chain: &Chain) -> Result<crate::proto::Facts, SnapshotError> {
+    let lineage = chain.catalogue().latest().map(|latest| &latest.lineage_id);
+    for entry in chain.catalogue().entries().rev().filter(|it| Some(&it.lineage_id) == lineage) {
+        match read_body(chain, entry).await {
+            Err(error) if error.is_lost_or_unavailable() => {}
+            read => return Ok(read?.body.facts.unwrap_or_default()),
+        }
+    }
+    Ok(crate::proto::Facts::default())
 }
 
 /// A message's revision; (0, 0) if it has none.

@@ -31,7 +31,6 @@ use crate::recover::files::installation::Agent;
 use crate::recover::files::journal::{Journal, State, destination};
 use crate::recover::look::lineages;
 use crate::recover::look::survey::{Node, Request};
-use crate::recover::machine::addresses::is_local_url;
 use crate::recover::machine::services::Services;
 use crate::recover::plan::{
     PlannedFile, files_from, planned_files, print_files, source_title, state_from,
@@ -176,9 +175,8 @@ impl Preparation {
         prepared.spare_folders_of_server();
 
         // Nobody has named the lost members. A machine at a new address may be a rehearsal.
-        let has_old_address =
-            members.iter().flat_map(|it| &it.peer_urls).any(|it| is_local_url(it));
-        let newest = vault.chain().catalogue().latest().filter(|_| has_old_address);
+        let newest = vault.chain().catalogue().latest();
+        let newest = newest.filter(|_| members.iter().any(identity::has_address_of));
         let lost_after_ms = newest.map(|newest| newest.taken_ms);
 
         let revision = state.revision();

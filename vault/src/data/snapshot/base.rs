@@ -20,8 +20,10 @@ pub struct Base {
     body: Body,
     live: Vec<RoaringBitmap>,
     objects: BTreeSet<ObjectId>,
-    /// The id of its body, if that is lost. Then nothing else is known of the snapshot.
+    /// The id of its body, if that is lost.
     lost: Option<ObjectId>,
+    /// If the body is lost, an earlier snapshot of the timeline tells it.
+    cluster_id: u64,
 }
 
 impl Base {
@@ -36,6 +38,7 @@ impl Base {
                 live: vec![],
                 objects,
                 lost: None,
+                cluster_id: 0,
             });
         };
         let body = match super::read_body(chain, &entry).await {
@@ -46,7 +49,8 @@ impl Base {
                 let id = ObjectId::from_bytes(&entry.body_id);
                 let id = id.map_err(|error| SnapshotError::Base { detail: error.to_string() })?;
                 let (entry, body, lost) = (Some(entry), Body::default(), Some(id));
-                return Ok(Base { entry, body, live: vec![], objects, lost });
+                let cluster_id = super::newest_facts(chain).await?.etcd_cluster_id;
+                return Ok(Base { entry, body, live: vec![], objects, lost, cluster_id });
             }
             Err(error) => return Err(error),
         };
@@ -67,7 +71,8 @@ impl Base {
             return Err(SnapshotError::Base { detail });
         }
         let live = body.segments.iter().map(bitmap).collect::<Result<_, _>>()?;
-        Ok(Base { entry: Some(entry), body, live, objects, lost: None })
+        let cluster_id = body.facts.as_ref().map_or(0, |facts| facts.etcd_cluster_id);
+        Ok(Base { entry: Some(entry), body, live, objects, lost: None, cluster_id })
     }
 
     /// The snapshot's catalogue entry.
@@ -87,7 +92,7 @@ impl Base {
 
     /// etcd's cluster id of the snapshot's source; 0: unknown.
     pub fn cluster_id(&self) -> u64 {
-        self.body.facts.as_ref().map_or(0, |facts| facts.etcd_cluster_id)
+        self.cluster_id
     }
 
     /// The facts about the snapshot's source.

@@ -16,7 +16,7 @@ use crate::node::control_plane::rancher::Server;
 use crate::node::control_plane::unit::Unit;
 use crate::recover::contents::{BOOTSTRAP, Contents};
 use crate::recover::files::prepare::Prepared;
-use crate::recover::machine::addresses::{Addresses, is_local, is_local_url};
+use crate::recover::machine::addresses::{Addresses, addresses, is_local, is_local_url};
 use crate::recover::machine::probe::host_and_port;
 use crate::recover::{RecoverError, failed};
 
@@ -94,6 +94,13 @@ pub(super) fn configure(node: &mut Prepared, server: &Server, join: Option<&str>
     if let Some((old, new)) = flags.flag("server").or_else(|| flags.flag("s")).zip(join) {
         unit.paths.iter().for_each(|path| node.replace_in(path, old, new));
     }
+}
+
+/// Whether this machine has a peer address of the member, other than those that every machine has.
+pub(super) fn has_address_of(member: &Member) -> bool {
+    let hosts = member.peer_urls.iter().filter_map(|url| host_and_port(url));
+    let mut all = hosts.flat_map(|(host, _)| addresses(&host));
+    all.any(|address| is_local(address) && !address.is_loopback() && !address.is_unspecified())
 }
 
 /// The name of a member's Node. The server adds eight random digits to it.
