@@ -306,7 +306,7 @@ impl Chain {
         if let witness::WitnessResult::CheckCommit(number) = result {
             result = match self.recent.get(&number) {
                 Some(digest) => witness.compare_commit(digest),
-                None => witness.compare_commit(&self.digest_of(number).await?),
+                None => self.compare_stored(witness, number).await?,
             };
         }
         match result {
@@ -321,16 +321,22 @@ impl Chain {
         }
     }
 
-    /// The digest of a commit below the head. In a chain with a gap, the commit itself may be lost.
-    async fn digest_of(&self, number: u64) -> Result<Digest, ChainError> {
-        if !self.gaps.is_empty()
+    /// Compares a witness with a commit below the head. If that is lost or damaged, the digest that
+    /// its successor has recorded counts.
+    async fn compare_stored(
+        &self,
+        witness: &Witness,
+        number: u64,
+    ) -> Result<witness::WitnessResult, ChainError> {
+        let name = self.access.names().commit(self.head().era, number);
+        let stored = self.access.store().get(&name, crate::format::MAX_COMMIT_BYTES).await;
+        let stored = stored.map(|bytes| witness.compare_commit(&access::sha256(&bytes)));
+        if matches!(stored, Err(_) | Ok(witness::WitnessResult::Replaced))
             && let Some(digest) = self.recorded_digest(number).await?
         {
-            return Ok(digest);
+            return Ok(witness.compare_commit(&digest));
         }
-        let name = self.access.names().commit(self.head().era, number);
-        let bytes = self.access.store().get(&name, crate::format::MAX_COMMIT_BYTES).await?;
-        Ok(crate::chain::access::sha256(&bytes))
+        Ok(stored?)
     }
 
     /// The digest of a commit as its successor has recorded it; `None`: that cannot be read.
