@@ -78,6 +78,8 @@ enum LogError {
          up all the same, run `holdfast backup --take-over`"
     )]
     Refused,
+    #[error("no snapshot of the vault's timeline can be read, so a backup must come first")]
+    NoSnapshot,
     #[error("its member differs from the majority, and no other member answers")]
     Outvoted,
 }
@@ -290,24 +292,22 @@ impl Log<'_> {
             let _shared = self.shared.enter();
             crate::etcd::survey::connect(&self.context.config.etcd)?
         };
-        let mut lease = election::Lease::new(client, self.access.cluster(), self.shared.clone());
+        let lease = election::Lease::new(client, self.access.cluster(), self.shared.clone());
         loop {
             // Only an agent that reaches the store asks for the lease.
-            match lease.remaining().await? {
+            let remaining = lease.remaining().await?;
+            self.renewals.borrow_mut().saw(remaining);
+            match remaining {
                 // The log would get ahead of the start that the member has to compare with it.
                 None if is_start_unchecked() => {
                     attempts.failed(UNCHECKED).await;
                     continue;
                 }
                 None if self.is_elected(&lease, &mut owner.current().await?).await? => {
-                    lease.keep();
                     return Ok(lease);
                 }
                 None => {}
-                Some(remaining) => {
-                    self.renewals.borrow_mut().saw(remaining);
-                    self.set_role(Role::Standby);
-                }
+                Some(_) => self.set_role(Role::Standby),
             }
             attempts.succeeded();
             tokio::time::sleep(election::ASK_EVERY).await;

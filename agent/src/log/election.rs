@@ -4,6 +4,9 @@
 //! The lease is no fence: an agent that was paused renews its successor's lease. It stops when it
 //! sees that agent's epoch in the vault.
 //!
+//! Renewals show that the log's writer is in this cluster. So a candidate renews nothing while
+//! the last writer may live in another cluster.
+//!
 //! During NOSPACE etcd grants no lease. The epochs alone then decide, and the writer goes on asking
 //! for the lease.
 
@@ -13,6 +16,7 @@ use holdfast_api::etcdserverpb::{
 };
 use holdfast_ctl::rolling::is_no_space;
 use holdfast_vault::format::ClusterId;
+use std::cell::Cell;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -31,11 +35,13 @@ pub(super) const HEAD_START: Duration = Duration::from_secs(5);
 /// An agent that has held the lease for so long has taken over.
 const TAKEOVER: Duration = Duration::from_secs(30);
 
-/// The lease. Once acquired, it is renewed until it is dropped.
+/// The lease. Once it is kept, it is renewed until it is dropped.
 pub(super) struct Lease {
     pub(super) client: Client,
     id: i64,
     runtime: Handle,
+    /// When this agent's last grant ends, unless it is renewed.
+    expiry: Cell<Option<Instant>>,
     renewing: Option<JoinHandle<()>>,
 }
 
@@ -49,9 +55,13 @@ pub(super) struct Renewals {
 }
 
 impl Renewals {
-    pub(super) fn saw(&mut self, remaining_seconds: i64) {
-        let expiry =
-            Instant::now() + Duration::from_secs(remaining_seconds.clamp(0, 60).unsigned_abs());
+    /// Takes an answer of [`Lease::remaining`]. A new grant after the lease's end is no renewal.
+    pub(super) fn saw(&mut self, remaining: Option<i64>) {
+        let Some(seconds) = remaining.filter(|seconds| *seconds > 0) else {
+            self.expiry = None;
+            return;
+        };
+        let expiry = Instant::now() + Duration::from_secs(seconds.min(60).unsigned_abs());
         // The remaining time is given in whole seconds.
         let moved = expiry.saturating_duration_since(*self.expiry.get_or_insert(expiry));
         if moved > RENEW_EVERY * 5 / 4 {
@@ -109,7 +119,7 @@ impl Lease {
     /// Its renewals run on `runtime`.
     pub(super) fn new(client: Client, cluster: ClusterId, runtime: Handle) -> Lease {
         let id = cluster.as_bytes()[..7].iter().fold(0x48, |id, byte| id << 8 | i64::from(*byte));
-        Lease { client, id, runtime, renewing: None }
+        Lease { client, id, runtime, expiry: Cell::default(), renewing: None }
     }
 
     pub(super) async fn is_taken(&self) -> Result<bool, ClientError> {
@@ -126,12 +136,15 @@ impl Lease {
     }
 
     pub(super) async fn request(&self) -> Result<Grant, ClientError> {
-        grant(&self.client, self.id).await
+        let expiry = Instant::now() + Duration::from_secs(TTL_SECONDS.unsigned_abs());
+        let answer = grant(&self.client, self.id).await?;
+        self.expiry.set((answer == Grant::Granted).then_some(expiry));
+        Ok(answer)
     }
 
     /// Renews it from now on, and asks for it whenever it does not exist.
     pub(super) fn keep(&mut self) {
-        self.renewing = Some(self.runtime.spawn(keep(self.client.clone(), self.id)));
+        self.renewing.get_or_insert_with(|| self.runtime.spawn(keep(self.client.clone(), self.id)));
     }
 
     /// Ends when another agent has taken over. While the store is away, the lease is left to any
@@ -174,8 +187,8 @@ impl Lease {
 
     /// Lets another agent take over at once. If this fails, the lease expires.
     pub(super) async fn resign(&mut self) {
-        if let Some(renewing) = self.renewing.take() {
-            renewing.abort();
+        let is_granted = self.expiry.take().is_some_and(|expiry| expiry > Instant::now());
+        if self.renewing.take().inspect(JoinHandle::abort).is_some() || is_granted {
             let request = LeaseRevokeRequest { id: self.id };
             let _ = timeout(RENEW_EVERY, self.client.lease().lease_revoke(request)).await;
         }

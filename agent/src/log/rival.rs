@@ -97,7 +97,7 @@ pub(crate) async fn is_lease_renewed(client: &Client, vault: &Vault) -> Result<b
     let lease = Lease::new(client.clone(), vault.access().cluster(), Handle::current());
     let mut renewals = Renewals::default();
     let end = Instant::now() + LONGEST_LEASE;
-    while let Some(remaining) = lease.remaining().await? {
+    while let remaining @ Some(1..) = lease.remaining().await? {
         renewals.saw(remaining);
         if renewals.is_recent() || Instant::now() > end {
             return Ok(true);

@@ -16,7 +16,7 @@ use holdfast_restore::evidence::is_refused;
 use holdfast_vault::access::Access;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::log::{self, NewEpoch};
-use holdfast_vault::proto::{LogObject, LogPosition};
+use holdfast_vault::proto::{Facts, LogObject, LogPosition};
 use holdfast_vault::{Vault, agents};
 use jiff::Timestamp;
 use std::time::Duration;
@@ -92,10 +92,20 @@ impl Log<'_> {
         lease: &mut Lease,
     ) -> Result<Option<Recorder<'_>>, LogError> {
         vault.refresh().await?;
+        let is_doubted = rival::is_possible(vault, &self.context.shared.lock().state)
+            && self.silent_epoch.get() != vault.head().epoch
+            && !self.renewals.borrow().is_recent();
+        if !is_doubted {
+            lease.keep();
+        }
         let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
         let stored = log::Log::list_ends(vault.chain()).await?;
         let served_revision = stored.newest().await?.map_or(0, |last| last.message.served_revision);
         let (end, last) = HistoryEnd::of(vault, &stored).await?;
+        if end.cluster_id == 0 && vault.newest_facts().await? == Facts::default() {
+            self.ask_for_round();
+            return Err(LogError::NoSnapshot);
+        }
         // The agent of another cluster has a lease of its own, and must not replace the right one.
         let is_unknown = match self.continuity(&end, &lease.client).await? {
             Continuity::Continues { header, compact_revision } => {
@@ -103,6 +113,7 @@ impl Log<'_> {
                 compact_revision > end.revision.max(latest.revision)
             }
             Continuity::Differs(reason) => {
+                lease.keep();
                 let leaving = async {
                     if self.link.incident().is_none_or(|open| open.left_lineage.is_none()) {
                         self.leave_lineage(latest.lineage_id.clone(), &reason).await;
@@ -128,7 +139,7 @@ impl Log<'_> {
                 self.link.round_wanted.notify_one();
             }
         }
-        if !self.is_unrivalled(vault, lease, &latest.lineage_id, is_unknown).await? {
+        if !self.is_unrivalled(vault, lease, &latest.lineage_id, (is_doubted, is_unknown)).await? {
             return Ok(None);
         }
         vault.chain().check_head().await?;
@@ -167,9 +178,15 @@ impl Log<'_> {
     fn catch_up(&self, taken_ms: i64) {
         let due = Timestamp::from_millisecond(taken_ms).ok();
         let due = due.and_then(|taken| self.context.rounds().next_after(taken));
-        let state = &self.context.shared.lock().state;
-        let was_left = due.is_some_and(|due| due.as_millisecond() <= state.last_round_ms);
-        if was_left && state.failures == 0 && !*self.link.is_in_round.borrow() {
+        let last_round_ms = self.context.shared.lock().state.last_round_ms;
+        if due.is_some_and(|due| due.as_millisecond() <= last_round_ms) {
+            self.ask_for_round();
+        }
+    }
+
+    /// Asks for a backup, unless one is running. One that has failed is repeated anyway.
+    fn ask_for_round(&self) {
+        if self.context.shared.lock().state.failures == 0 && !*self.link.is_in_round.borrow() {
             self.link.round_wanted.notify_one();
         }
     }
@@ -194,19 +211,18 @@ impl Log<'_> {
     }
 
     /// Fails if this cluster is refused. `false`: the last writer had to be watched first.
+    /// `is_doubted`: that writer may live in another cluster.
     /// `is_unknown`: etcd has compacted the vault's last revision, so any agent's refusal counts.
     async fn is_unrivalled(
         &self,
         vault: &mut Vault,
         lease: &mut Lease,
         lineage: &[u8],
-        is_unknown: bool,
+        (is_doubted, is_unknown): (bool, bool),
     ) -> Result<bool, LogError> {
         let (state, epoch) = (self.context.shared.lock().state.clone(), vault.head().epoch);
         let own = ClusterMark::new(lineage, self.link.source.borrow().0, 0);
-        let is_doubted = rival::is_possible(vault, &state)
-            && self.silent_epoch.take() != epoch
-            && !self.renewals.borrow().is_recent();
+        self.silent_epoch.take();
         let mut was_refused = state.was_refused(&own);
         if is_unknown && !was_refused {
             // The log is worth more than findings that cannot be read; the round asks again.
@@ -215,14 +231,11 @@ impl Log<'_> {
         }
         self.link.has_rival.send_replace(is_doubted || was_refused);
         if was_refused {
-            // Only a round ends a refusal. One that has failed is repeated anyway.
-            if state.failures == 0 && !*self.link.is_in_round.borrow() {
-                self.link.round_wanted.notify_one();
-            }
+            // Only a round ends a refusal.
+            self.ask_for_round();
             return Err(LogError::Refused);
         }
         if is_doubted {
-            // The agents on standby would take the renewals for those of the writer.
             lease.resign().await;
             match rival::evidence_against_twin(self.context, vault, &lease.client).await? {
                 Some(Twin::Certain(sign)) => return Err(self.refuse_twin(own, sign)),

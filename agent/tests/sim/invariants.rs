@@ -86,7 +86,11 @@ impl World<'_> {
                 fault.outage(VAULT, node) == Some(Outage::Refuses)
                     && (at + RESUMES..at + lasts).contains(&now)
             };
-            let is_cut_off = process.started.elapsed().as_secs() > RESUMES
+            // A standby without a receiver of its own asks the store only every 15 minutes.
+            let mut all = 0..self.nodes.len();
+            let is_cut_off = (all.len() == 1
+                || all.all(|it| self.schedule.has_hooks(it) == (it == node)))
+                && process.started.elapsed().as_secs() > RESUMES
                 && self.schedule.steps.iter().any(is_refused);
             if is_ok && !is_cut_off {
                 continue;
