@@ -216,6 +216,7 @@ impl<'a> Round<'a> {
         self.forget_settled_refusal(vault);
         let known = vault.head().number;
         let incident = self.link.incident();
+        let lineage = vault.head().lineage.clone().unwrap_or_default().lineage_id;
         let mut left_log = self.left_log(vault, incident.as_ref()).await;
         if left_log.is_none() {
             left_log = self.check_twin(vault).await?;
@@ -269,7 +270,10 @@ impl<'a> Round<'a> {
         self.finish_audit(vault, audit, &mut report).await;
         if let Some(incident) = incident.filter(|open| open.revision <= report.entry.revision) {
             self.link.close(&incident);
-            report.alarms.push(incident.alarm());
+            // Otherwise another agent has begun the new timeline, and has raised the alarm.
+            if incident.left_lineage.as_ref().is_none_or(|left| *left == lineage) {
+                report.alarms.push(incident.alarm());
+            }
         }
         Ok(report)
     }
