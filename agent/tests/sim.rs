@@ -4,6 +4,7 @@
 //! | variable | meaning |
 //! |---|---|
 //! | `SIM_FIRST`, `SIM_COUNT` | the first seed, and the number of seeds |
+//! | `SIM_WITH` | only seeds that draw the fault of this name count |
 //! | `SIM_SCHEDULE` | one schedule, as a failure prints it |
 //! | `SIM_SHRINK` | 0: a schedule that fails is not shortened |
 //! | `SIM_LOG` | prints the agents' log, with this filter |
@@ -115,7 +116,10 @@ fn random_schedules_keep_all_invariants() {
     }
     let (began, first) = (std::time::Instant::now(), setting("SIM_FIRST").unwrap_or(1));
     let count = setting("SIM_COUNT").unwrap_or(4);
-    let failures = (first..first + count).filter_map(|seed| failure(Schedule::draw(seed)));
+    let (all, fault) =
+        ((first..).map(Schedule::draw), std::env::var("SIM_WITH").unwrap_or_default());
+    let chosen = (0..count).zip(all.filter(|schedule| schedule.to_string().contains(&fault)));
+    let failures = chosen.filter_map(|(_, schedule)| failure(schedule));
     let failed = failures.inspect(|failure| println!("{failure}")).count();
     println!("{count} seeds from {first} in {:.0?}", began.elapsed());
     assert_eq!(failed, 0);

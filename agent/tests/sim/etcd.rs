@@ -22,6 +22,8 @@ const QUOTA_BYTES: i64 = 64 << 20;
 #[derive(Debug, Clone)]
 pub(super) struct Disk {
     pub(super) cluster_id: u64,
+    /// The last byte of the first member's address.
+    pub(super) address: usize,
     pub(super) history: History,
     /// The TTL of each lease, and when it expires.
     pub(super) leases: BTreeMap<i64, (i64, Instant)>,
@@ -45,11 +47,6 @@ pub(super) struct Etcd {
     pub(super) changed: watch::Sender<()>,
 }
 
-/// The address is reserved for documentation, and no socket is opened to it.
-pub(super) fn client_url(member: usize) -> String {
-    format!("http://192.0.2.{}:2379", member + 1)
-}
-
 fn compacted() -> Status {
     Status::out_of_range("etcdserver: mvcc: required revision has been compacted")
 }
@@ -58,7 +55,7 @@ impl Disk {
     pub(super) fn new(cluster_id: u64, members: usize, history: History) -> Disk {
         let (leases, free_bytes) = (BTreeMap::new(), vec![0; members]);
         let (restored, index, term, is_full) = (None, 1, 1, false);
-        Disk { cluster_id, history, leases, restored, index, term, free_bytes, is_full }
+        Disk { cluster_id, address: 1, history, leases, restored, index, term, free_bytes, is_full }
     }
 }
 
@@ -69,6 +66,17 @@ impl Etcd {
         let mut etcd = Etcd { disk, started_ms, leader: None, states: Vec::new(), changed };
         etcd.commit();
         etcd
+    }
+
+    /// The address is reserved for documentation, and no socket is opened to it.
+    pub(super) fn client_url(&self, member: usize) -> String {
+        format!("http://192.0.2.{}:2379", self.disk.address + member % self.started_ms.len())
+    }
+
+    /// The running member that a request's URL leads to.
+    pub(super) fn member_at(&self, url: &str) -> Option<usize> {
+        let mut running = (0..self.started_ms.len()).filter(|it| self.started_ms[*it].is_some());
+        running.find(|member| url.starts_with(&self.client_url(*member)))
     }
 
     /// Starts and stops the members, and holds an election if need be.
@@ -207,8 +215,8 @@ impl Etcd {
         let listed = |member| Member {
             id: self.member_id(member),
             name: format!("cp-{member}"),
-            peer_urls: vec![client_url(member).replace("2379", "2380")],
-            client_urls: vec![client_url(member)],
+            peer_urls: vec![self.client_url(member).replace("2379", "2380")],
+            client_urls: vec![self.client_url(member)],
             is_learner: false,
         };
         (0..self.started_ms.len()).map(listed).collect()

@@ -1,6 +1,6 @@
 //! Answers an agent's requests from the model of etcd.
 
-use super::etcd::{Etcd, client_url};
+use super::etcd::Etcd;
 use super::{Trace, lock};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -22,10 +22,12 @@ use tonic::body::Body;
 /// The encoded messages of an answer.
 type Messages = BoxStream<'static, Result<Vec<u8>, Status>>;
 
-/// One process's way to a cluster.
+/// One process's way to its cluster.
 #[derive(Debug, Clone)]
 pub(super) struct Wire {
     pub(super) etcd: Arc<Mutex<Etcd>>,
+    /// Another cluster in the same network.
+    pub(super) neighbour: Option<Arc<Mutex<Etcd>>>,
     pub(super) trace: Trace,
     /// Whatever is left of a process that has ended reaches nobody.
     pub(super) is_cut: Arc<AtomicBool>,
@@ -38,18 +40,18 @@ impl Network for Wire {
 }
 
 impl Wire {
-    async fn answer(self, request: Request<Body>) -> Result<Response<Body>, Status> {
+    async fn answer(mut self, request: Request<Body>) -> Result<Response<Body>, Status> {
         let (head, mut body) = request.into_parts();
         let (url, call) = (head.uri.to_string(), head.uri.path().rsplit('/').next().unwrap());
         // No call of an agent has a second message.
         let message = body.frame().await.map(|frame| frame.unwrap().into_data().unwrap());
         sleep(Duration::from_millis(1)).await;
         self.trace.add((&url, &message));
+        if let Some(other) = self.neighbour.take().filter(|it| lock(it).member_at(&url).is_some()) {
+            self.etcd = other;
+        }
         let mut etcd = lock(&self.etcd);
-        let member = (0..etcd.started_ms.len()).find(|member| {
-            etcd.started_ms[*member].is_some() && url.starts_with(&client_url(*member))
-        });
-        let member = member.filter(|_| !self.is_cut.load(Ordering::Relaxed));
+        let member = etcd.member_at(&url).filter(|_| !self.is_cut.load(Ordering::Relaxed));
         let member = member.ok_or_else(|| Status::unavailable("connection refused"))?;
         let Some(message) = message else {
             return Ok(Response::new(Body::new(etcd.metrics(member))));

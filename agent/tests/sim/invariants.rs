@@ -195,6 +195,12 @@ impl World<'_> {
             }
             newest = judge::newest(&mut vault).await.ok();
             newest.iter().try_for_each(|newest| self.check_state(newest))?;
+            let is_taken = newest.as_ref().is_some_and(|newest| self.is_of_clone(newest.state()));
+            require(
+                !is_taken || self.schedule.may_compete(now),
+                "a copy has the vault",
+                String::new,
+            )?;
             let point = stored.recovery_point();
             claimed_ms =
                 point.filter(|it| newest.as_ref().is_some_and(|own| own.revision == it.revision));

@@ -48,10 +48,13 @@ impl Schedule {
     }
 
     /// Whether two histories may compete by now. Beside sound agents, a clone never gets the vault.
+    /// Nor does a copy while the cluster answers.
     pub(super) fn may_compete(&self, now: u64) -> bool {
-        let disturbs = |fault| !matches!(fault, Fault::Clone | Fault::Compact);
+        let disturbs = |fault| !matches!(fault, Fault::Clone | Fault::Copy(_) | Fault::Compact);
+        let silences = |fault: Fault| (0..self.members()).any(|member| fault.stops_member(member));
         self.steps.iter().filter(|step| step.1 <= now).any(|&Step(fault, at, lasts)| match fault {
             Fault::Clone => self.faults(at + lasts, lasts + 300).any(disturbs),
+            Fault::Copy(_) => self.faults(at + lasts, lasts).any(silences),
             _ => matches!(fault, Fault::Rollback(_)),
         })
     }

@@ -1,6 +1,6 @@
 //! A machine with its clock, its state directory and its agent.
 
-use super::etcd::{Etcd, client_url};
+use super::etcd::Etcd;
 use super::grpc::Wire;
 use super::schedule::Outage;
 use super::stores::Line;
@@ -57,6 +57,8 @@ pub(super) struct Node {
     pub(super) process: Option<Process>,
     config: Config,
     etcd: Arc<Mutex<Etcd>>,
+    /// Another cluster that its agent reaches.
+    pub(super) neighbour: Option<Arc<Mutex<Etcd>>>,
     _folder: tempfile::TempDir,
 }
 
@@ -81,7 +83,7 @@ impl Node {
              vault: {{url: '{}', replicas: {:?}, encryptionConfig: keys.yaml}}\n\
              schedule: {{rounds: '*/10 * * * *', jitter: 1min, longestRetry: 2min}}\n\
              retention: {{last: 3}}\ncare: {{onNoSpace: {}}}\ndrill: false\nstateDirectory: state\n{}",
-            client_url(number % lock(etcd).started_ms.len()),
+            lock(etcd).client_url(number),
             ADDRESSES[0],
             &ADDRESSES[1..outside.stores.len()],
             outside.schedule.reclaims,
@@ -96,7 +98,8 @@ impl Node {
         let config =
             Config { host: name.clone(), machine: name, timings: Timings::USUAL, ..config };
         let (clock, etcd) = (SimClock::new(&outside.trace), etcd.clone());
-        let node = Node { number, clock, process: None, config, etcd, _folder: folder };
+        let node =
+            Node { number, clock, process: None, config, etcd, neighbour: None, _folder: folder };
         node.replace_disk(&Files::new());
         node
     }
@@ -166,7 +169,9 @@ impl Node {
             }),
         };
         let mut config = self.config.clone();
-        config.etcd.network = Some(Arc::new(Wire { etcd, trace, is_cut: Arc::clone(&is_cut) }));
+        let neighbour = self.neighbour.clone();
+        config.etcd.network =
+            Some(Arc::new(Wire { etcd, neighbour, trace, is_cut: Arc::clone(&is_cut) }));
         config
             .hooks
             .iter_mut()

@@ -11,6 +11,9 @@ pub(super) const CALM: u64 = 2100;
 /// The length of a run.
 pub(super) const END: u64 = 3900;
 
+/// The number of kinds of faults.
+const KINDS: usize = 16;
+
 /// The numbers of the stores.
 pub(super) const VAULT: usize = 0;
 pub(super) const REPLICA: usize = 1;
@@ -52,6 +55,9 @@ pub(super) enum Fault {
     Restore,
     /// A copy of etcd's disks runs in a network of its own, with an agent for the same vault.
     Clone,
+    /// A restored copy runs at other addresses of the same network, with an agent for the same
+    /// vault. Its raft log has had so many entries before.
+    Copy(u64),
 }
 
 /// A kind of object in a store.
@@ -107,11 +113,11 @@ impl Fault {
 
     /// Whether etcd has another history afterwards, or beside it.
     pub(super) fn forks(self) -> bool {
-        matches!(self, Fault::Rollback(_) | Fault::Restore | Fault::Clone)
+        matches!(self, Fault::Rollback(_) | Fault::Restore | Fault::Clone | Fault::Copy(_))
     }
 
     /// One of each kind.
-    fn draw(dice: &mut Dice, nodes: usize, stores: usize) -> [Fault; 15] {
+    fn draw(dice: &mut Dice, nodes: usize, stores: usize) -> [Fault; KINDS] {
         let (node, store) = (dice.index(nodes), dice.index(stores));
         let some = dice.pick(&[None, Some(node)]);
         let (age, place) = (dice.pick(&[20, 200, 900]), dice.pick(&[0, 0, 1, 2, 7]));
@@ -134,6 +140,7 @@ impl Fault {
             Fault::Rollback(age),
             Fault::Restore,
             Fault::Clone,
+            Fault::Copy(dice.pick(&[1, 100_000])),
         ]
     }
 }
@@ -144,7 +151,7 @@ impl Schedule {
         let dice = &mut Dice::new(seed);
         let (nodes, has_replica) = (1 + dice.index(3), dice.pick(&[false, true]));
         let mut steps = Vec::<Step>::new();
-        let kinds = Vec::from_iter((0..2 + dice.below(4)).map(|_| dice.index(15)));
+        let kinds = Vec::from_iter((0..2 + dice.below(4)).map(|_| dice.index(KINDS)));
         for _ in 0..2 + dice.below(7) {
             let fault = Fault::draw(dice, nodes, 1 + usize::from(has_replica))[dice.pick(&kinds)];
             // The nodes' backups begin at these times.

@@ -136,6 +136,11 @@ impl<'a> World<'a> {
             || all.any(|etcd| lock(etcd).states.iter().any(|it| it.1 == state))
     }
 
+    /// For a state that some cluster has had: whether that is a clone or a copy that still runs.
+    pub(super) fn is_of_clone(&self, state: State) -> bool {
+        !self.earlier.contains(&state) && lock(&self.etcd).states.iter().all(|it| it.1 != state)
+    }
+
     fn take_over(&self) {
         let (vault, directory) =
             (ADDRESSES[VAULT].into(), self.nodes[0].state_directory().to_owned());
@@ -179,15 +184,27 @@ impl<'a> World<'a> {
             }
             Fault::NoSpace => lock(&self.etcd).fill(),
             Fault::Clone => {
-                let mut etcd = Etcd::new(lock(&self.etcd).disk.clone());
-                etcd.run(|_| true, self.outside.clock.now_ms());
-                let etcd = Arc::new(Mutex::new(etcd));
-                let mut node = Node::new(10 + place, &etcd, &self.outside);
-                node.start(&self.outside).await;
-                self.clones.insert(place, (etcd, node));
+                let disk = lock(&self.etcd).disk.clone();
+                self.start_clone(place, disk, None).await;
+            }
+            Fault::Copy(index) => {
+                if let Some(disk) = self.restore(0x300 + place as u64).await {
+                    let disk = Disk { address: 100 + 4 * place, index, ..disk };
+                    self.start_clone(place, disk, Some(self.etcd.clone())).await;
+                }
             }
             _ => {}
         }
+    }
+
+    async fn start_clone(&mut self, place: usize, disk: Disk, neighbour: Option<Arc<Mutex<Etcd>>>) {
+        let mut etcd = Etcd::new(disk);
+        etcd.run(|_| true, self.outside.clock.now_ms());
+        let etcd = Arc::new(Mutex::new(etcd));
+        let mut node = Node::new(10 + place, &etcd, &self.outside);
+        node.neighbour = neighbour;
+        node.start(&self.outside).await;
+        self.clones.insert(place, (etcd, node));
     }
 
     async fn end(&mut self, place: usize, fault: Fault) {
@@ -203,8 +220,8 @@ impl<'a> World<'a> {
                     self.replace_etcd(disk);
                 }
             }
-            Fault::Clone => {
-                let (etcd, mut node) = self.clones.remove(&place).unwrap();
+            Fault::Clone | Fault::Copy(_) => {
+                let Some((etcd, mut node)) = self.clones.remove(&place) else { return };
                 node.kill().await;
                 self.earlier.extend(lock(&etcd).states.iter().map(|it| it.1));
             }
