@@ -4,6 +4,7 @@ use super::pacing::without_pauses;
 use super::{Incident, Log, Place};
 use crate::report::metrics::gauge;
 use crate::report::problems::Kind;
+use holdfast_policies::duration::millis;
 use holdfast_vault::StoreError;
 use holdfast_vault::log::{Bundler, store_verified};
 use std::time::Duration;
@@ -47,7 +48,11 @@ impl Log<'_> {
             self.context.shared.note_store("log", !has_answered);
             match stored {
                 Ok(Ok(())) => {
-                    attempts.succeeded();
+                    // After an outage, the vault lags until the spool has nearly run empty.
+                    match self.is_late(waiting.end) {
+                        true => attempts.note("the upload has not caught up yet"),
+                        false => attempts.succeeded(),
+                    }
                     limit = FIRST_LIMIT;
                     metrics.uploaded_bytes.inc_by(bytes.len() as u64);
                     if let Some((revision, complete_ms)) = waiting.end {
@@ -74,6 +79,12 @@ impl Log<'_> {
                 }
             }
         }
+    }
+
+    /// Whether an object with this end is overdue. One from before a restart has none.
+    fn is_late(&self, end: Option<(i64, i64)>) -> bool {
+        let due_ms = self.context.env.clock.now_ms() - millis(self.config.overdue());
+        end.is_none_or(|(_, complete_ms)| complete_ms < due_ms)
     }
 
     /// Stores the bundle that ends with an object. Without it, readers only need more requests.
