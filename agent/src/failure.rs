@@ -219,9 +219,7 @@ pub(crate) fn of_round(error: &RoundError) -> Option<Failure> {
         E::Member(_) | E::Stream(_) => Some(Failure::EtcdUnreachable),
         E::Verify(_) if error.is_store() => Some(Failure::StoreUnreachable),
         E::Verify(_) | E::Database(_) | E::Outvoted { .. } => Some(Failure::Damaged),
-        E::Unrelated { .. } | E::Empty { .. } | E::StillWritten { .. } | E::Claimed(_) => {
-            Some(Failure::Refused)
-        }
+        E::Refused(_) => Some(Failure::Refused),
         E::Waiting { .. } | E::NothingStored { .. } | E::ReliefWaits { .. } => {
             Some(Failure::WrongKey)
         }

@@ -11,6 +11,7 @@
 //! | [`etcd`] | asks the members: status, streams, hashes, leases |
 //! | [`vaults`] | opens the vault, reads back what was stored, finds damage |
 //! | [`report`] | problems, the state file, health, metrics, hooks, the status in the vault |
+//! | `admission` | decides whether a cluster may write to the vault |
 //! | [`context`] | hands all of the above to the rest, and owns the open vault |
 //! | [`log`] | follows every revision |
 //! | `stores` | keeps the replicas and the node's files, and watches what each store can restore |
@@ -23,6 +24,7 @@
 //! takes none while the store cannot be reached. It compacts and defragments only if `care:` says
 //! so.
 
+mod admission;
 pub mod care;
 pub mod config;
 pub mod context;

@@ -8,7 +8,7 @@
 //! etcd is the source of everything that is not stored yet. After any failure the watch goes on
 //! from the last complete revision, and only a compaction beyond it makes a gap.
 
-pub(crate) mod copy;
+mod copy;
 mod election;
 mod events;
 mod link;
@@ -78,8 +78,8 @@ enum LogError {
          up all the same, run `holdfast backup --take-over`"
     )]
     Refused,
-    #[error("no snapshot of the vault's timeline can be read, so a backup must come first")]
-    NoSnapshot,
+    #[error(transparent)]
+    Wait(crate::admission::Wait),
     #[error("its member differs from the majority, and no other member answers")]
     Outvoted,
 }

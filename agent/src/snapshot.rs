@@ -24,18 +24,19 @@ pub mod import;
 mod majority;
 mod old_keys;
 mod plan;
-mod predecessor;
 mod recognition;
 mod shortfall;
 mod store;
 mod take;
 mod whole;
 
+pub use crate::admission::Refusal;
 pub use error::RoundError;
 pub(crate) use error::chain_kind;
 pub use shortfall::{Cause, Shortfall};
 pub use take::MemberSnapshot;
 
+use crate::admission::Request;
 use crate::config::Config;
 use crate::context::Context;
 use crate::etcd::contested::Verdict;
@@ -56,7 +57,7 @@ use holdfast_vault::proto::CatalogueEntry;
 use holdfast_vault::snapshot::{SnapshotError, SnapshotOptions};
 use holdfast_vault::vault::Vault;
 use plan::{LogState, Plan, Reading, Situation};
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -81,10 +82,6 @@ pub struct Round<'a> {
     pub(crate) takes_over: bool,
     /// Whether `reclaim` has asked for it.
     pub(crate) is_for_reclaim: bool,
-    /// Whether its `--take-over` stands in for the check of the member's start.
-    confirms_start: Cell<bool>,
-    /// Whether it has stored a state that had all which a quorum had confirmed.
-    pub(crate) has_stored_confirmed: Cell<bool>,
 }
 
 /// The report of a completed round.
@@ -97,7 +94,8 @@ pub struct RoundReport {
     pub stored: bool,
     /// Whether the member's whole database was read.
     pub whole: bool,
-
+    /// Whether it has stored a state that had all which a quorum had confirmed.
+    pub is_confirmed: bool,
     /// The size of the member's stream.
     pub stream_bytes: u64,
     /// The member that gave the stream.
@@ -165,8 +163,6 @@ impl<'a> Round<'a> {
             agreement: RefCell::default(),
             takes_over: false,
             is_for_reclaim: false,
-            confirms_start: Cell::default(),
-            has_stored_confirmed: Cell::default(),
         }
     }
 
@@ -217,21 +213,8 @@ impl<'a> Round<'a> {
         let known = vault.head().number;
         let incident = self.link.incident();
         let lineage = vault.head().lineage.clone().unwrap_or_default().lineage_id;
-        let mut left_log = self.left_log(vault, incident.as_ref()).await;
-        if left_log.is_none() {
-            left_log = self.check_twin(vault).await?;
-        }
-        self.confirms_start.set(self.takes_over && self.stays_unchecked(vault).await);
-        if self.confirms_start.get() {
-            left_log.get_or_insert("its start cannot be compared with the vault".to_owned());
-        }
-        // A cluster that was refused is not read again just to be refused again.
-        if let (Some(reason), Some(_)) = (&left_log, &self.state.refused) {
-            let status = self.choose().await?.choice.status;
-            if admission::mark(vault, &status).is_cluster_of(self.state.refused.as_ref()) {
-                self.succeed(vault, (&status, None), reason).await?;
-            }
-        }
+        let left_log = self.left_log(vault, incident.as_ref()).await;
+        let left_log = self.admit(vault, Request::Read(left_log.as_deref()), None).await?.differs;
         let plan = self.plan(left_log.is_some(), incident.is_some());
         let audit = if plan.audits_log { self.audit(vault).await? } else { Audit::NoSnapshot };
         let (mut taken, audit) = match (plan.reading, audit) {

@@ -6,7 +6,7 @@ use super::source::Source;
 const LAYERS: [(&str, &str); 4] = [
     (
         "agent/src/",
-        "stop env config etcd vaults report context log stores snapshot failure care daemon",
+        "stop env config etcd vaults report admission context log stores snapshot failure care daemon",
     ),
     ("vault/src/", "boxed proto format store chain data open maintain"),
     (

@@ -2,12 +2,13 @@
 
 use super::jobs::RoundRequest;
 use super::socket::{self, Answer, Request, SOCKET};
+use crate::admission::{self, Admission, Facts, admit};
 use crate::care::reclaim::{Backup, Error, Reclaim};
 use crate::care::{Inspector, Pressure};
 use crate::config::CareConfig;
 use crate::context::Context;
 use crate::etcd::survey;
-use crate::log::{LogLink, Role, copy};
+use crate::log::{LogLink, Role, rival};
 use holdfast_policies::outcome::{Caveat, Kind, Outcome};
 use holdfast_vault::agents;
 use std::cell::{Cell, RefCell};
@@ -116,18 +117,26 @@ async fn run(
     has_begun: &Cell<bool>,
 ) -> Result<String, Error> {
     let config = &*context.config;
-    let vault = context
+    let mut vault = context
         .vault
         .current()
         .await
         .map_err(|error| format!("it needs a backup first: {error}"))?;
-    // A copy that has freed itself would get the log. But `holdfast run` must not stay full.
     let is_appliance = vault.head().claim.is_some();
-    if pressure == Pressure::NoSpace
-        && !is_appliance
-        && copy::is_possible(context, &survey::connect(&config.etcd)?, &vault).await?
-    {
-        return Err(copy::MAY_BE_COPY.into());
+    if pressure == Pressure::NoSpace {
+        let (state, client) = (context.shared.lock().state.clone(), survey::connect(&config.etcd)?);
+        let mut facts = Facts::new(&vault, &state);
+        loop {
+            match admit(&facts, admission::Request::Reclaim) {
+                Admission::Ask(question) => {
+                    rival::answer::<Error>(context, &mut vault, &client, question, &mut facts)
+                        .await?;
+                }
+                Admission::Wait(wait) => return Err(wait.into()),
+                Admission::Continue { .. } => break,
+                other => return Err(format!("this cluster is not admitted: {other:?}").into()),
+            }
+        }
     }
     let mut inspector = Inspector::new(config.etcd.clone(), care.clone(), Some(config));
     inspector.learn_rooms(&agents::read(vault.access()).await?, context.env.clock.now_ms());

@@ -126,7 +126,7 @@ impl From<RoundSummary> for RoundReport {
             },
             stored: summary.stored,
             whole: false,
-
+            is_confirmed: false,
             stream_bytes: summary.stream_bytes,
             endpoint: summary.endpoint,
             hash_equal: summary.hash_equal,

@@ -1,10 +1,7 @@
 //! Tells a full cluster from a copy of its disks. Neither grants a lease, and neither may ever
 //! write, but their processes have started at different times.
-//!
-//! A cluster whose members have all restarted, or have no `/metrics`, looks like a copy too. So
-//! this refusal is not kept, and does not hold for the command `reclaim`.
 
-use super::rival;
+use crate::admission::has_other_writer;
 use crate::context::Context;
 use crate::etcd::voters::Voters;
 use holdfast_api::client::Client;
@@ -13,21 +10,15 @@ use holdfast_vault::care::Report;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::{Vault, status};
 
-/// Why an agent writes neither the log nor snapshots.
-pub(crate) const MAY_BE_COPY: &str = "etcd has the alarm NOSPACE, and its /metrics show none of \
-     the processes that the last writer of the log has seen, so one of two clusters may be a copy. \
-     Stop the agent of any rehearsal. In the right cluster, run `holdfast reclaim`, or else \
-     `holdfast backup --take-over`";
-
 /// Whether another agent has written the log, and no member is known to have a process that it has
 /// seen. A cluster must not get in by failing to answer.
 #[holdfast_vault::boxed(?Send)]
-pub(crate) async fn is_possible(
+pub(super) async fn is_possible(
     context: &Context,
     client: &Client,
     vault: &Vault,
 ) -> Result<bool, ChainError> {
-    if !rival::is_possible(vault, &context.shared.lock().state) {
+    if !has_other_writer(vault.head(), &context.shared.lock().state) {
         return Ok(false);
     }
     let stored = match status::read(vault.access()).await {

@@ -7,9 +7,9 @@
 use super::election::{Grant, HEAD_START, Lease};
 use super::signs::Proof;
 use super::{Log, LogError, Role, copy, rival};
+use crate::admission::{Cluster, MAY_BE_COPY, has_other_writer};
 use crate::etcd::continuity::{Continuity, HistoryEnd};
 use crate::report::problems::Kind;
-use crate::report::state::ClusterMark;
 use holdfast_vault::{Vault, log};
 
 impl Log<'_> {
@@ -21,7 +21,8 @@ impl Log<'_> {
         vault: &mut Vault,
     ) -> Result<bool, LogError> {
         let answer = lease.request().await?;
-        if answer != Grant::NoSpace || !rival::is_possible(vault, &self.context.shared.lock().state)
+        if answer != Grant::NoSpace
+            || !has_other_writer(vault.head(), &self.context.shared.lock().state)
         {
             return Ok(answer != Grant::Taken);
         }
@@ -44,8 +45,7 @@ impl Log<'_> {
             else {
                 return Ok(true);
             };
-            let lineage = vault.head().lineage.clone().unwrap_or_default().lineage_id;
-            let own = ClusterMark::new(&lineage, header.cluster_id, 0);
+            let own = Cluster::new(vault.head(), header.cluster_id, 0).mark;
             if self.context.shared.lock().state.was_refused(&own) {
                 return Ok(true);
             }
@@ -65,7 +65,7 @@ impl Log<'_> {
             }
             let may_be_copy = copy::is_possible(self.context, &lease.client, vault).await?;
             if may_be_copy {
-                attempts.note(copy::MAY_BE_COPY);
+                attempts.note(MAY_BE_COPY);
                 tokio::time::sleep(self.context.config.timings.chain_poll / 3).await;
                 vault.refresh().await?;
             } else {

@@ -1,25 +1,21 @@
-//! Whether another cluster still writes the vault's history. The lease cannot tell, since each
-//! cluster has its own.
-//!
-//! Only that tells a restored cluster from a rehearsal or an old node. A cluster without a log
-//! shows fewer signs of life, so a newcomer may get in; one that has run all the time then wins the
-//! vault back. A refusal is kept in the agent's state, and no silence of the writer ends it.
+//! Looks for the signs of another cluster that writes the vault's history. The lease alone cannot
+//! tell, since each cluster has its own.
 
+use super::copy;
 use super::election::{ASK_EVERY, Lease, Renewals};
 use super::signs::{DELAY, LONGEST_PAUSE, Proof, Signs};
+use crate::admission::{Facts, Question, Twin, current_epoch};
 use crate::config::{Config, RevisionLogConfig};
 use crate::context::Context;
 use crate::etcd::member::alarmed_members;
-use crate::report::health::keeps_schedule;
-use crate::report::state::{AgentState, ClusterMark};
 use holdfast_api::client::{Client, ClientError};
 use holdfast_api::etcdserverpb::StatusRequest;
+use holdfast_restore::evidence::is_refused;
 use holdfast_restore::text;
 use holdfast_vault::chain::ChainError;
-use holdfast_vault::format::hex;
 use holdfast_vault::log::{Log, Place};
-use holdfast_vault::proto::{Lineage, LogEpoch};
-use holdfast_vault::{Vault, status};
+use holdfast_vault::snapshot::SnapshotError;
+use holdfast_vault::{Vault, agents, status};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -31,65 +27,37 @@ const LONGEST_LEASE: Duration = Duration::from_secs(10);
 /// How long the store may take to tell its time.
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The evidence against a cluster that was refused before.
-pub(crate) const EARLIER: &str = "it did when this one was refused, and may only pause";
-
-/// Whether a cluster with another history may begin a lineage.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Rule {
-    /// Yes: this agent itself has written the end of the vault's history.
-    Begin,
-    /// Yes, and the cluster that it displaces must not win the vault back.
-    Confirm,
-    /// Unless the log is seen to go on.
-    UnlessAdvancing,
-    /// Nor if that history has no log, but a recent snapshot: this cluster has lost against it.
-    UnlessRecent,
-    /// No: it was refused beside a living writer.
-    Refuse,
-}
-
-/// `own`: the cluster, and the vault's lineage `head`, whose newest epoch is `epoch`.
-/// `has_log`: this agent's configuration has one, so a living successor would write one too.
-pub(crate) fn rule(
-    state: &AgentState,
-    own: &ClusterMark,
-    head: &Lineage,
-    epoch: u64,
-    has_log: bool,
-) -> Rule {
-    match &state.followed {
-        _ if own.is_cluster_of(state.refused.as_ref()) => Rule::Refuse,
-        Some(mark) if mark.lineage == own.lineage && mark.epoch == epoch => Rule::Begin,
-        Some(mark) if mark.lineage != own.lineage && mark.cluster_id == own.cluster_id => {
-            // With the same leader as before, it was never lost.
-            let has_run_on = mark.raft_term != 0 && mark.raft_term == own.raft_term;
-            let was_displaced = !head.is_confirmed && hex(&head.parent_id) == mark.lineage;
-            match () {
-                () if has_run_on && was_displaced => Rule::Confirm,
-                () if has_log && !head.is_confirmed => Rule::UnlessAdvancing,
-                () => Rule::UnlessRecent,
-            }
+/// Finds out a fact that an admission has asked for.
+#[holdfast_vault::boxed(?Send)]
+pub(crate) async fn answer<E: From<ChainError> + From<SnapshotError>>(
+    context: &Context,
+    vault: &mut Vault,
+    client: &Client,
+    question: Question,
+    Facts { answers, .. }: &mut Facts<'_>,
+) -> Result<(), E> {
+    match question {
+        Question::Stored => answers.stored = Some(vault.newest_facts().await?),
+        Question::Lease => {
+            let renewed = is_lease_renewed(client, vault).await;
+            answers.lease = Some(renewed.map_err(|error| error.to_string()));
         }
-        _ => Rule::UnlessAdvancing,
+        Question::Twin => answers.twin_sign = Some(twin(context, vault, client).await?),
+        Question::Writer => answers.writer_sign = Some(writer_sign(context, vault).await?),
+        Question::Full => answers.is_full = Some(is_full(client).await),
+        Question::Processes => {
+            answers.has_unknown_processes = Some(copy::is_possible(context, client, vault).await?);
+        }
+        Question::Refusals => {
+            // The log is worth more than findings that cannot be read; the backup asks again.
+            let records = agents::read(vault.access()).await.unwrap_or_default();
+            let now_ms = vault.access().clock().now_ms();
+            let own = answers.cluster.as_ref();
+            answers.is_refused_by_any =
+                Some(own.is_some_and(|own| is_refused(&records, &own.mark.cluster_id, now_ms)));
+        }
     }
-}
-
-/// The newest epoch, if it belongs to the vault's lineage.
-fn current_epoch(vault: &Vault) -> Option<&LogEpoch> {
-    let lineage = &vault.head().lineage.as_ref()?.lineage_id;
-    vault.head().log_epochs().last().filter(|last| last.lineage_id == lineage)
-}
-
-/// Whether the vault's lineage has a log whose last writer was another agent.
-pub(crate) fn is_possible(vault: &Vault, state: &AgentState) -> bool {
-    let own = state.followed.as_ref().map(|followed| followed.epoch);
-    current_epoch(vault).is_some_and(|last| Some(last.epoch) != own)
-}
-
-/// Whether this agent writes the log of the vault's lineage.
-pub(crate) fn is_own(vault: &Vault, state: &AgentState) -> bool {
-    current_epoch(vault).is_some() && !is_possible(vault, state)
+    Ok(())
 }
 
 /// Whether an agent renews the lease in this cluster. That shows within a few seconds.
@@ -107,28 +75,13 @@ pub(crate) async fn is_lease_renewed(client: &Client, vault: &Vault) -> Result<b
     Ok(false)
 }
 
-/// The sign of life that forbids a new lineage under this rule.
-pub(crate) async fn evidence_against_successor(
-    context: &Context,
-    vault: &mut Vault,
-    rule: Rule,
-) -> Result<Option<String>, ChainError> {
-    let watched = match (rule, current_epoch(vault).cloned()) {
-        (Rule::Refuse, _) => return Ok(Some(EARLIER.to_owned())),
-        (Rule::Begin | Rule::Confirm, _) | (Rule::UnlessAdvancing, None) => return Ok(None),
-        (Rule::UnlessRecent, None) => {
-            let taken_ms = vault.chain().catalogue().latest().map_or(0, |latest| latest.taken_ms);
-            let is_recent = keeps_schedule(taken_ms, &context.rounds(), context.env.clock.now());
-            return Ok(
-                is_recent.then(|| format!("a snapshot was taken at {}", text::time(taken_ms)))
-            );
-        }
-        (_, Some(epoch)) => epoch,
-    };
+/// A sign that the log of the vault's lineage goes on.
+async fn writer_sign(context: &Context, vault: &mut Vault) -> Result<Option<String>, ChainError> {
+    let Some(watched) = current_epoch(vault.head()).cloned() else { return Ok(None) };
     let stored = evidence(&context.config, vault, Proof::ClockOrPace).await?;
     // The successor's agents cannot begin an epoch in this lineage, so a new one counts too.
     vault.refresh().await?;
-    let begun = current_epoch(vault)
+    let begun = current_epoch(vault.head())
         .filter(|now| now.lineage_id == watched.lineage_id && now.epoch > watched.epoch);
     Ok(stored.or(begun.map(|epoch| {
         let (host, time) = (epoch.host_name().escape_debug(), text::time(epoch.begun_ms));
@@ -136,16 +89,8 @@ pub(crate) async fn evidence_against_successor(
     })))
 }
 
-/// A living writer of the log, for a cluster with the same history so far.
-pub(crate) enum Twin {
-    /// It is in another cluster, which may run on a copy of a member's disk. With its sign of life.
-    Certain(String),
-    /// It may be in this cluster too, which grants no lease during NOSPACE.
-    Possible(String),
-}
-
 /// `None`: no writer lives, or it renews the lease in this cluster.
-pub(crate) async fn evidence_against_twin(
+async fn twin(
     context: &Context,
     vault: &mut Vault,
     client: &Client,
@@ -227,7 +172,7 @@ async fn watch(
     proof: Proof,
     time: impl Fn(Duration) -> Option<Duration>,
 ) -> Result<Option<String>, ChainError> {
-    let Some(epoch) = current_epoch(vault).cloned() else { return Ok(None) };
+    let Some(epoch) = current_epoch(vault.head()).cloned() else { return Ok(None) };
     let status = status::read(vault.access()).await.unwrap_or_default();
     if status.has_stopped && status.log_end.is_some_and(|end| end.epoch == epoch.epoch) {
         return Ok(None);
@@ -275,7 +220,7 @@ async fn watch(
                 tokio::time::sleep(pause.min(left)).await;
                 vault.refresh().await?;
                 // Whoever has begun a new epoch has asked the same question, or is that writer.
-                if current_epoch(vault).is_none_or(|now| now.epoch != epoch.epoch) {
+                if current_epoch(vault.head()).is_none_or(|now| now.epoch != epoch.epoch) {
                     break;
                 }
             }
@@ -290,37 +235,4 @@ async fn store_times(vault: &Vault, (epoch, number): Place, sealed_ms: i64) -> O
     let access = vault.access();
     let stored = access.store().head(&access.names().log(epoch, number)).await;
     Some((stored.map_or(sealed_ms, |object| object.modified_ms), access.store_time_ms().await?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_cluster_that_was_never_lost_wins_the_vault_back() {
-        let head =
-            Lineage { lineage_id: vec![2].into(), parent_id: vec![1].into(), ..Lineage::default() };
-        let own = ClusterMark::new(&[2], 0xa, 7);
-        let after = |followed, head: &Lineage| {
-            rule(&AgentState { followed, ..AgentState::default() }, &own, head, 5, false)
-        };
-        let seen = |lineage, cluster_id, raft_term| {
-            Some(ClusterMark::new(&[lineage], cluster_id, raft_term))
-        };
-        assert_eq!(after(None, &head), Rule::UnlessAdvancing, "a newcomer");
-        assert_eq!(after(seen(1, 0xb, 7), &head), Rule::UnlessAdvancing, "restored on an old node");
-        assert_eq!(after(seen(2, 0xa, 7), &head), Rule::UnlessAdvancing, "another agent writes");
-        let writer = Some(ClusterMark { epoch: 5, ..own.clone() });
-        assert_eq!(after(writer.clone(), &head), Rule::Begin);
-        assert_eq!(after(seen(1, 0xa, 7), &head), Rule::Confirm);
-        for lost in [seen(1, 0xa, 6), seen(1, 0xa, 0), seen(9, 0xa, 7)] {
-            assert_eq!(after(lost, &head), Rule::UnlessRecent);
-        }
-        let confirmed = Lineage { is_confirmed: true, ..head.clone() };
-        assert_eq!(after(seen(1, 0xa, 7), &confirmed), Rule::UnlessRecent);
-        let refused = AgentState { refused: Some(own.clone()), ..AgentState::default() };
-        assert_eq!(rule(&refused, &own, &head, 5, true), Rule::Refuse);
-        let restarted = AgentState { followed: seen(1, 0xa, 6), ..AgentState::default() };
-        assert_eq!(rule(&restarted, &own, &head, 5, true), Rule::UnlessAdvancing);
-    }
 }

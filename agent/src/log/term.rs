@@ -3,21 +3,23 @@
 use super::LogError;
 use super::election::Lease;
 use super::recorder::Recorder;
-use super::rival::{self, Twin};
+use super::rival;
 use super::source::Source;
 use super::{Incident, Log, Role};
+use crate::admission::{
+    Admission, Cluster, Facts, Question, Refusal, Request, Wait, admit, has_other_writer,
+};
 use crate::etcd::continuity::{Continuity, HistoryEnd};
 use crate::report::attempts::Attempts;
 use crate::report::problems::Kind;
 use crate::report::state::ClusterMark;
 use holdfast_api::client::Client;
 use holdfast_policies::duration::millis;
-use holdfast_restore::evidence::is_refused;
+use holdfast_vault::Vault;
 use holdfast_vault::access::Access;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::log::{self, NewEpoch};
-use holdfast_vault::proto::{Facts, LogObject, LogPosition};
-use holdfast_vault::{Vault, agents};
+use holdfast_vault::proto::{LogObject, LogPosition};
 use jiff::Timestamp;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -92,7 +94,7 @@ impl Log<'_> {
         lease: &mut Lease,
     ) -> Result<Option<Recorder<'_>>, LogError> {
         vault.refresh().await?;
-        let is_doubted = rival::is_possible(vault, &self.context.shared.lock().state)
+        let is_doubted = has_other_writer(vault.head(), &self.context.shared.lock().state)
             && self.silent_epoch.get() != vault.head().epoch
             && !self.renewals.borrow().is_recent();
         if !is_doubted {
@@ -102,12 +104,8 @@ impl Log<'_> {
         let stored = log::Log::list_ends(vault.chain()).await?;
         let served_revision = stored.newest().await?.map_or(0, |last| last.message.served_revision);
         let (end, last) = HistoryEnd::of(vault, &stored).await?;
-        if end.cluster_id == 0 && vault.newest_facts().await? == Facts::default() {
-            self.ask_for_round();
-            return Err(LogError::NoSnapshot);
-        }
         // The agent of another cluster has a lease of its own, and must not replace the right one.
-        let is_unknown = match self.continuity(&end, &lease.client).await? {
+        let is_compacted = match self.continuity(&end, &lease.client).await? {
             Continuity::Continues { header, compact_revision } => {
                 self.link.source.send_replace((header.cluster_id, header.raft_term));
                 compact_revision > end.revision.max(latest.revision)
@@ -139,7 +137,8 @@ impl Log<'_> {
                 self.link.round_wanted.notify_one();
             }
         }
-        if !self.is_unrivalled(vault, lease, &latest.lineage_id, (is_doubted, is_unknown)).await? {
+        let request = Request::Log { is_doubted, is_compacted, is_identified: end.cluster_id != 0 };
+        if !self.is_admitted(vault, lease, request).await? {
             return Ok(None);
         }
         vault.chain().check_head().await?;
@@ -211,39 +210,57 @@ impl Log<'_> {
     }
 
     /// Fails if this cluster is refused. `false`: the last writer had to be watched first.
-    /// `is_doubted`: that writer may live in another cluster.
-    /// `is_unknown`: etcd has compacted the vault's last revision, so any agent's refusal counts.
-    async fn is_unrivalled(
+    async fn is_admitted(
         &self,
         vault: &mut Vault,
         lease: &mut Lease,
-        lineage: &[u8],
-        (is_doubted, is_unknown): (bool, bool),
+        request: Request<'_>,
     ) -> Result<bool, LogError> {
         let (state, epoch) = (self.context.shared.lock().state.clone(), vault.head().epoch);
-        let own = ClusterMark::new(lineage, self.link.source.borrow().0, 0);
+        let own = Cluster::new(vault.head(), self.link.source.borrow().0, 0);
+        let mut facts = Facts::new(vault, &state);
+        facts.answers.cluster = Some(own.clone());
         self.silent_epoch.take();
-        let mut was_refused = state.was_refused(&own);
-        if is_unknown && !was_refused {
-            // The log is worth more than findings that cannot be read; the round asks again.
-            let records = agents::read(vault.access()).await.unwrap_or_default();
-            was_refused = is_refused(&records, &own.cluster_id, vault.access().clock().now_ms());
-        }
-        self.link.has_rival.send_replace(is_doubted || was_refused);
-        if was_refused {
-            // Only a round ends a refusal.
-            self.ask_for_round();
-            return Err(LogError::Refused);
-        }
-        if is_doubted {
-            lease.resign().await;
-            match rival::evidence_against_twin(self.context, vault, &lease.client).await? {
-                Some(Twin::Certain(sign)) => return Err(self.refuse_twin(own, sign)),
-                Some(Twin::Possible(_)) => {}
-                None => self.silent_epoch.set(epoch),
+        loop {
+            match admit(&facts, request) {
+                Admission::Ask(question) => {
+                    if question == Question::Twin {
+                        self.link.has_rival.send_replace(true);
+                        lease.resign().await;
+                    }
+                    rival::answer::<LogError>(
+                        self.context,
+                        vault,
+                        &lease.client,
+                        question,
+                        &mut facts,
+                    )
+                    .await?;
+                }
+                Admission::Continue { .. } if facts.answers.twin_sign.is_some() => {
+                    self.silent_epoch.set(epoch);
+                    return Ok(false);
+                }
+                Admission::Continue { .. } => {
+                    self.link.has_rival.send_replace(false);
+                    return Ok(true);
+                }
+                Admission::Wait(wait @ Wait::Snapshot) => {
+                    self.ask_for_round();
+                    return Err(LogError::Wait(wait));
+                }
+                Admission::Wait(_) => return Ok(false),
+                Admission::Refuse(Refusal::StillWritten { sign, .. }) => {
+                    return Err(self.refuse_twin(own.mark, sign));
+                }
+                // Only a round ends a refusal.
+                _ => {
+                    self.link.has_rival.send_replace(true);
+                    self.ask_for_round();
+                    return Err(LogError::Refused);
+                }
             }
         }
-        Ok(!is_doubted)
     }
 
     /// Keeps this cluster, `own`, from writing until a round finds it to be the vault's.

@@ -1,9 +1,9 @@
 //! Why a round stored no snapshot.
 
+use crate::admission::Refusal;
 use crate::etcd::member::NoMember;
 use crate::etcd::stream::SourceError;
 use crate::etcd::survey::ConnectError;
-use crate::report::state::ClusterMark;
 use crate::snapshot::whole::ReaderError;
 use crate::vaults::OpenError;
 use crate::vaults::verify::VerifyError;
@@ -55,48 +55,8 @@ pub enum RoundError {
         reason: String,
     },
     /// The cluster is not the one in the vault.
-    #[error(
-        "this is not the cluster in the vault: {reason}; nothing was stored. If the cluster has \
-         lost its data, run `holdfast recover`. Otherwise correct etcd.endpoints or \
-         vault.clusterId, make a vault for it with `holdfast vault init`, or begin its history in \
-         this vault with `holdfast backup --take-over`"
-    )]
-    Unrelated {
-        /// The reason.
-        reason: String,
-    },
-    /// The cluster has begun anew, without the data that the vault has.
-    #[error("this is not the cluster in the vault: {}, and snapshot {number} has {vault_keys}; \
-         nothing was stored. Bring the data back with `holdfast recover`. If this is intended, \
-         run `holdfast backup --take-over`", begun_anew(*.keys))]
-    Empty {
-        /// The cluster's keys.
-        keys: u64,
-        /// The newest snapshot.
-        number: u64,
-        /// Its keys.
-        vault_keys: String,
-    },
-    /// The cluster has another history than the one that the vault is still given.
-    #[error(
-        "another cluster still writes the vault's history ({evidence}), and this one differs \
-         from it: {reason}; nothing was stored. If this is a rehearsal or an old node, stop its \
-         agent or give it another vault. To back up this cluster instead, run `holdfast backup --take-over`"
-    )]
-    StillWritten {
-        /// The last sign of that cluster.
-        evidence: String,
-        /// How the histories differ.
-        reason: String,
-        /// The cluster that was refused, and the vault's lineage.
-        refused: ClusterMark,
-    },
-    /// A cluster of `holdfast run` has claimed the vault, under this installation's name.
-    #[error(
-        "the vault belongs to another cluster, of the installation {0:?}; nothing was stored. Give \
-         this cluster another vault. To back it up here instead, run `holdfast backup --take-over`"
-    )]
-    Claimed(String),
+    #[error(transparent)]
+    Refused(#[from] Refusal),
     /// The member's records differ from those of the other members.
     #[error("{endpoint} has another HashKV than most members: {others}; replace that member")]
     Outvoted {
@@ -168,10 +128,7 @@ impl RoundError {
             RoundError::Database(_) | RoundError::Snapshot(SnapshotError::Source(_)) => "database",
             RoundError::Snapshot(_) => "vault",
             RoundError::Late { .. } => "late",
-            RoundError::Unrelated { .. }
-            | RoundError::Empty { .. }
-            | RoundError::Claimed(_)
-            | RoundError::StillWritten { .. } => "unrelated",
+            RoundError::Refused(_) => "unrelated",
             RoundError::Outvoted { .. } => "member",
             RoundError::Verify(VerifyError::Store { .. }) => "store",
             RoundError::Verify(VerifyError::Snapshot {
@@ -255,16 +212,6 @@ impl RoundError {
     /// Whether the store could not be reached.
     pub fn is_store(&self) -> bool {
         self.kind() == "store"
-    }
-}
-
-fn begun_anew(keys: u64) -> String {
-    match keys {
-        0 => "etcd is empty".to_owned(),
-        _ => format!(
-            "etcd has begun anew: it has {}, only its first records can be the vault's",
-            holdfast_restore::text::count(keys, "key")
-        ),
     }
 }
 

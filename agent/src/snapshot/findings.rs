@@ -7,6 +7,7 @@
 //! records, so a compaction ends its alarm without bringing data back.
 
 use super::{MemberSnapshot, RoundError};
+use crate::admission::Refusal;
 use crate::etcd::hash;
 use crate::etcd::member::Choice;
 use crate::report::problems::{Alarm, Kind};
@@ -69,6 +70,7 @@ pub(super) fn committed_entry(
     choice: &Choice,
     outcome: Outcome,
 ) -> Result<(CatalogueEntry, Option<Summary>), RoundError> {
+    let unrelated = |reason| Err(Refusal::Unrelated(reason).into());
     match outcome {
         Outcome::Committed(summary) => Ok((summary.entry.clone(), Some(*summary))),
         Outcome::Covered { number } => {
@@ -81,15 +83,13 @@ pub(super) fn committed_entry(
         Outcome::Late { reason } => {
             Err(RoundError::Late { endpoint: choice.endpoint.clone(), reason })
         }
-        Outcome::Suspect { number, .. } => Err(RoundError::Unrelated {
-            reason: format!("it has hardly any key of snapshot {number}"),
-        }),
-        Outcome::Unrelated { reason } => Err(RoundError::Unrelated { reason }),
-        Outcome::Diverged { fork, reason } => Err(RoundError::Unrelated {
-            reason: format!(
-                "{reason} (the histories are equal up to revision {fork}), and it does not fit as \
-                 a new timeline either"
-            ),
-        }),
+        Outcome::Suspect { number, .. } => {
+            unrelated(format!("it has hardly any key of snapshot {number}"))
+        }
+        Outcome::Unrelated { reason } => unrelated(reason),
+        Outcome::Diverged { fork, reason } => unrelated(format!(
+            "{reason} (the histories are equal up to revision {fork}), and it does not fit as a \
+             new timeline either"
+        )),
     }
 }

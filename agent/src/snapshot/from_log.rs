@@ -8,9 +8,10 @@ mod buckets;
 use super::facts::StreamFacts;
 use super::take::{Content, MemberSnapshot, Target};
 use super::{Round, RoundError, RoundReport};
+use crate::admission::{current_epoch, has_other_writer};
 use crate::etcd::continuity::{Continuity, HistoryEnd};
 use crate::etcd::hash;
-use crate::log::{Incident, Role, rival};
+use crate::log::{Incident, Role};
 use crate::report::problems::{Alarm, Kind};
 use crate::snapshot::audit::{AuditError, Checksums, Compacted, History, Logged, new_spool};
 use crate::stop::Stop;
@@ -95,7 +96,8 @@ impl Round<'_> {
         match self.timed("audit", self.try_audit(vault, target)).await {
             // Another cluster has taken the vault, and the recorder has not noticed that yet.
             Ok(Audit::Failed(_)) | Err(AuditError::Incomplete(_))
-                if !rival::is_own(vault, &self.state) =>
+                if current_epoch(vault.head()).is_none()
+                    || has_other_writer(vault.head(), &self.state) =>
             {
                 Ok(Audit::NoSnapshot)
             }

@@ -14,86 +14,26 @@ pub(super) use restart::Processes;
 
 use super::take::{Content, blocking};
 use super::{MemberSnapshot, Round, RoundError};
+use crate::admission::OldKeys;
 use crate::etcd::member::Choice;
 use crate::etcd::scrape::Scrape;
-use crate::report::problems::{Alarm, Kind};
-use comparison::{Compared, OldKeys, WINDOW_KEYS};
+use comparison::{KeyComparison, WINDOW_KEYS};
 use holdfast_core::record::KeyValue;
 use holdfast_vault::Vault;
 use holdfast_vault::log::{LogTail, Obstacle, Until};
 use holdfast_vault::ownership::replace_file;
 use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::snapshot::{ReadOptions, SnapshotError, SourceItem};
-use restart::Restart;
 
 /// In the state directory: the processes of etcd at the last snapshot. Its loss costs only a
 /// comparison.
 const SOURCE_FILE: &str = "last-source";
 
 impl Round<'_> {
-    /// Why the cluster cannot have continued the vault's newest state, whose last revision it has
-    /// compacted. That reads both whole, so it is left out if there can have been no rollback.
-    #[holdfast_vault::boxed(?Send)]
-    pub(super) async fn compare_old_keys(
-        &self,
-        vault: &mut Vault,
-        taken: &MemberSnapshot,
-        (processes, end): (&Processes, i64),
-        alarms: &mut Vec<Alarm>,
-    ) -> Result<Option<String>, RoundError> {
-        let stored = vault.newest_facts().await?;
-        // The facts are empty if no snapshot can be read.
-        let is_other = ![0, taken.choice.status.cluster_id].contains(&stored.etcd_cluster_id);
-        if vault.relief_of().is_some() || is_other {
-            return Ok(None);
-        }
+    /// The processes of the last snapshot that this agent has stored.
+    pub(super) fn last_processes(&self) -> Processes {
         let known = std::fs::read(self.config.state_directory.join(SOURCE_FILE));
-        let known = serde_json::from_slice(&known.unwrap_or_default()).unwrap_or_default();
-        let restart = processes.restart_since(&stored, &known);
-        if restart == Restart::Excluded {
-            return Ok(None);
-        }
-        if !taken.is_whole() {
-            let detail = "etcd may have restarted, and has compacted the vault's end".into();
-            return Err(SnapshotError::Unfit { detail }.into());
-        }
-        tracing::info!("Comparing etcd's old keys with the vault's newest state.");
-        let number = vault.chain().catalogue().latest().map_or(0, |latest| latest.number);
-        let compared = if_readable(compare(vault, taken.content.clone()).await)?;
-        let sign = match (compared.unwrap_or_else(Compared::Unreadable), restart) {
-            (Compared::Differs(reason), _) => return Ok(Some(reason)),
-            _ if self.takes_over => return Ok(None),
-            (Compared::Unreadable(reason), _) => {
-                self.check_doubt(vault, &format!("etcd cannot be compared: {reason}"))?;
-                self.keep_suspicion(format!(
-                    "it is not known whether etcd has lost writes: it may have restarted, has \
-                     compacted revision {end}, and cannot be compared with the vault: {reason}. \
-                     Check that no member has started on an old disk"
-                ));
-                return Ok(None);
-            }
-            (Compared::Lacks(what), Restart::Likely | Restart::OnOldDisks) => {
-                format!("may have restarted, lacks {what}")
-            }
-            (Compared::Continues, Restart::OnOldDisks) => {
-                format!("has restarted without a higher raft term than at revision {end}")
-            }
-            (Compared::Lacks(what), Restart::Unknown) => {
-                self.context.shared.lock().not_compared.get_or_insert(format!(
-                    "etcd lacks {what}, which counts as a deletion; its /metrics cannot rule out a \
-                     restart on an old disk"
-                ));
-                return Ok(None);
-            }
-            _ => return Ok(None),
-        };
-        let text = format!(
-            "it is not known whether etcd has lost writes: it {sign}, and has compacted its \
-             history. If a member has started on an old disk, restore that revision; snapshot \
-             {number} is kept"
-        );
-        self.keep_and_raise(vault, number, Alarm::new(Kind::SnapshotFinding, text), alarms).await?;
-        Ok(None)
+        serde_json::from_slice(&known.unwrap_or_default()).unwrap_or_default()
     }
 
     /// Keeps the processes of this snapshot for the comparison in the next round.
@@ -161,15 +101,25 @@ fn if_readable<T>(read: Result<T, RoundError>) -> Result<Result<T, String>, Roun
     }
 }
 
-async fn compare(vault: &mut Vault, content: Content) -> Result<Compared, RoundError> {
+/// Compares the cluster's keys with the vault's newest state. That reads both whole.
+pub(super) async fn compare_old_keys(
+    vault: &mut Vault,
+    taken: &MemberSnapshot,
+) -> Result<OldKeys, RoundError> {
+    tracing::info!("Comparing etcd's old keys with the vault's newest state.");
+    Ok(if_readable(compare(vault, taken.content.clone()).await)?
+        .unwrap_or_else(OldKeys::Unreadable))
+}
+
+async fn compare(vault: &mut Vault, content: Content) -> Result<OldKeys, RoundError> {
     let stored = Restorable::of(vault.chain(), Scope::Newest).await?;
     let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
     let Some(span) = stored.newest else {
-        return Ok(Compared::Unreadable(stored.problem.unwrap_or_default()));
+        return Ok(OldKeys::Unreadable(stored.problem.unwrap_or_default()));
     };
     // It has records that etcd is known not to have.
     if latest.contested {
-        return Ok(Compared::Unreadable(format!("snapshot {} is contested", latest.number)));
+        return Ok(OldKeys::Unreadable(format!("snapshot {} is contested", latest.number)));
     }
     // Another agent may have added to the log, beyond what this member had.
     let end = span.route.through.min(content.source().facts().revision);
@@ -180,7 +130,7 @@ async fn compare(vault: &mut Vault, content: Content) -> Result<Compared, RoundE
     }
     let mut records = reader.records(ReadOptions::default());
     let pass = move || {
-        let mut keys = OldKeys::new(latest.revision, end, WINDOW_KEYS);
+        let mut keys = KeyComparison::new(latest.revision, end, WINDOW_KEYS);
         while let Some(record) = records.next()? {
             keys.add_from_vault(record.main, &KeyValue::decode(record.value).unwrap_or_default());
         }
@@ -196,8 +146,8 @@ async fn compare(vault: &mut Vault, content: Content) -> Result<Compared, RoundE
         Ok::<_, SnapshotError>(keys.result())
     };
     Ok(match (blocking(move || Ok(pass())).await??, span.route.obstacle) {
-        (differs @ Compared::Differs(_), _) => differs,
-        (_, Some(Obstacle::Lost(reason))) => Compared::Unreadable(reason),
+        (differs @ OldKeys::Differs(_), _) => differs,
+        (_, Some(Obstacle::Lost(reason))) => OldKeys::Unreadable(reason),
         (compared, _) => compared,
     })
 }

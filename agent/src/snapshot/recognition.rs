@@ -10,11 +10,10 @@ use holdfast_policies::history::{self, Evidence, Relation};
 use holdfast_restore::browse::{KeyHistory, Keys};
 use holdfast_restore::fetch::FetchError;
 use holdfast_restore::recover::contents::Contents;
-use holdfast_restore::text;
 use holdfast_vault::Vault;
 use holdfast_vault::log::{LogTail, Until};
 use holdfast_vault::restorable::{Restorable, Scope, Span};
-use holdfast_vault::snapshot::{SnapshotError, SourceError, SourceItem};
+use holdfast_vault::snapshot::{SourceError, SourceItem};
 
 /// How many of the cluster's oldest records are looked up in the vault.
 const SAMPLE: usize = 8;
@@ -49,45 +48,26 @@ impl Recognition {
         Ok(Recognition { evidence, stored, is_installed: found.is_installed })
     }
 
-    /// For a cluster that differs after `fork`: fails unless it continues a state of the vault.
-    /// Gives the reason for its lineage.
-    pub(super) async fn check(
-        self,
+    /// For a cluster that differs after `fork`: whether it continues a state of the vault, and why.
+    pub(super) async fn relation(
+        &self,
         vault: &Vault,
         taken: &MemberSnapshot,
         (fork, reason): (i64, String),
-    ) -> Result<String, RoundError> {
+    ) -> Result<(Relation, String), RoundError> {
         let mut evidence =
-            Evidence { shared_through: fork, difference: Some(reason), ..self.evidence };
+            Evidence { shared_through: fork, difference: Some(reason), ..self.evidence.clone() };
         evidence.is_copy |= is_made_of_vault(vault, taken).await?;
         let (mut relation, mut reason) = history::compare(&evidence);
-        if relation != Relation::Forked {
-            if !taken.is_whole() {
-                return Err(SnapshotError::Unfit { detail: reason }.into());
-            }
-            if let Some(known) = known_through(vault, &self.stored, &taken.content).await? {
-                evidence.is_copy = taken.was_restored() || self.is_installed;
-                evidence.shared_through = evidence.shared_through.max(known);
-                relation = history::compare(&evidence).0;
-                reason = "it was restored from an earlier state of the vault".to_owned();
-            }
+        if relation != Relation::Forked
+            && let Some(known) = known_through(vault, &self.stored, &taken.content).await?
+        {
+            evidence.is_copy = taken.was_restored() || self.is_installed;
+            evidence.shared_through = evidence.shared_through.max(known);
+            relation = history::compare(&evidence).0;
+            reason = "it was restored from an earlier state of the vault".to_owned();
         }
-        match relation {
-            Relation::Forked => Ok(reason),
-            Relation::Empty => {
-                let (newest, end) = (vault.newest_facts().await?, evidence.base.revision);
-                let log =
-                    (end > newest.revision).then(|| format!(" and a log up to revision {end}"));
-                let vault_keys = text::count(newest.key_count, "key") + &log.unwrap_or_default();
-                let number = vault.chain().catalogue().latest().map_or(0, |latest| latest.number);
-                Err(RoundError::Empty {
-                    keys: taken.content.source().facts().key_count,
-                    number,
-                    vault_keys,
-                })
-            }
-            _ => Err(RoundError::Unrelated { reason }),
-        }
+        Ok((relation, reason))
     }
 }
 

@@ -1,15 +1,11 @@
 //! The second half of a round: writes a snapshot into the vault, begins a lineage if the cluster
 //! has another history, and collects the alarms. Every kind of source passes through here.
 
-use super::admission::mark;
+use super::admission::Examined;
 use super::findings::{MOST_FINDINGS, committed_entry, lost_objects, raise_alarms};
-use super::old_keys::{Processes, compacted_end};
-use super::predecessor::restored_beside;
-use super::recognition::Recognition;
 use super::shortfall::{Cause, Records};
-use super::take::Content;
 use super::{MemberSnapshot, Round, RoundError, RoundReport, Stored};
-use crate::config::UNCHECKED;
+use crate::admission::{Cluster, Request};
 use crate::etcd::contested::{self, Side, Verdict};
 use crate::etcd::voters::Voters;
 use crate::etcd::{failures, v2};
@@ -17,7 +13,7 @@ use crate::report::problems::{Alarm, Kind};
 use holdfast_core::versions::too_old_warning;
 use holdfast_policies::clocks::Agreement;
 use holdfast_vault::Vault;
-use holdfast_vault::snapshot::{Outcome, SnapshotError, SnapshotOptions, Summary};
+use holdfast_vault::snapshot::{IfSuspect, Outcome, SnapshotError, SnapshotOptions, Summary};
 
 const NO_QUORUM: &str = "the member had no quorum during the last backup, so the cluster may have \
                          newer data; list all members as endpoints, and back up again";
@@ -36,7 +32,9 @@ impl Round<'_> {
         let corrupt = taken.alarms.iter().map(|text| Alarm::new(Kind::CorruptCluster, text));
         let mut alarms = Vec::from_iter(corrupt);
         let agreement = self.agreement().await?;
-        let outcome = self.timed("write", self.write(vault, taken, &options, &mut alarms)).await?;
+        let mut examined = Examined::new(taken, self.processes(taken).await?);
+        let write = self.write(vault, &mut examined, &options, &mut alarms);
+        let outcome = self.timed("write", write).await?;
         let (mut entry, mut summary) = committed_entry(vault, &taken.choice, outcome)?;
         let (mut hash_equal, mut verdicts) = (None, Vec::new());
         let (first, lost) =
@@ -57,11 +55,8 @@ impl Round<'_> {
                 true,
             );
         } else if has(Side::Streamed) {
-            self.check_majority(vault, taken).await?;
-            // Within a lineage a record never changes.
-            let reason = "most members have another version of a record";
-            self.check_claim(vault, &taken.choice.status, reason)?;
-            let options = SnapshotOptions { new_lineage: Some(reason.to_owned()), ..options };
+            let granted = self.admit(vault, Request::Replace, Some(&mut examined)).await?;
+            let options = SnapshotOptions { new_lineage: granted.differs, ..options };
             let outcome = vault.snapshot(taken.content.source(), &options).await?;
             (entry, summary) = committed_entry(vault, &taken.choice, outcome)?;
         }
@@ -85,6 +80,7 @@ impl Round<'_> {
             entry,
             stored: summary.is_some(),
             whole: taken.is_whole(),
+            is_confirmed: taken.reached && summary.is_some(),
             stream_bytes: taken.stream_bytes(),
             endpoint: taken.choice.endpoint.clone(),
             hash_equal,
@@ -96,10 +92,10 @@ impl Round<'_> {
         self.judge_source(taken, &mut report).await;
         if is_accepted {
             let state = &mut self.context.shared.lock().state;
-            state.follow(mark(vault, &taken.choice.status));
+            let status = &taken.choice.status;
+            state.follow(Cluster::new(vault.head(), status.cluster_id, status.raft_term).mark);
             state.unrelated = None;
         }
-        self.has_stored_confirmed.set(taken.reached && report.stored);
         Ok(Stored { report, first, stop: taken.stop.clone() })
     }
 
@@ -117,84 +113,60 @@ impl Round<'_> {
     async fn write(
         &self,
         vault: &mut Vault,
-        taken: &MemberSnapshot,
+        examined: &mut Examined<'_>,
         options: &SnapshotOptions,
         alarms: &mut Vec<Alarm>,
     ) -> Result<Outcome, RoundError> {
-        let processes = self.processes(taken).await?;
-        // A snapshot would replace the state with which the member has to compare its start.
-        if !self.confirms_start.get() && self.stays_unchecked(vault).await {
-            return Ok(Outcome::Late { reason: UNCHECKED.to_owned() });
-        }
-        self.check_end_of_log(vault).await?;
         let earlier_loss = self.state.problems.causes(Kind::SuspectedLoss, "").to_vec();
-        let outcome = self.continue_or_fork(vault, (taken, &processes), options, alarms).await;
+        let outcome = self.continue_or_fork(vault, examined, options, alarms).await;
         match &outcome {
             // The refusal is the alarm. What this round has suspected is not true of the cluster
             // that a later round accepts.
-            Err(RoundError::Empty { .. } | RoundError::Unrelated { .. }) => {
+            Err(RoundError::Refused(refusal)) if refusal.is_for_loss() => {
                 self.context.shared.set_problem(Kind::SuspectedLoss, "", earlier_loss);
             }
             Err(_) | Ok(Outcome::Late { .. }) => {}
-            Ok(_) => self.note_processes(&processes),
+            Ok(_) => self.note_processes(&examined.processes),
         }
         outcome
     }
 
-    /// A new lineage begins only if a quorum confirms the cluster's history.
+    #[holdfast_vault::boxed(?Send)]
     async fn continue_or_fork(
         &self,
         vault: &mut Vault,
-        (taken, processes): (&MemberSnapshot, &Processes),
+        examined: &mut Examined<'_>,
         options: &SnapshotOptions,
         alarms: &mut Vec<Alarm>,
     ) -> Result<Outcome, RoundError> {
-        let (before, end) = (vault.head().lineage.clone(), compacted_end(vault, taken).await?);
-        let mut differs = restored_beside(vault, taken).await?;
-        if let Some(end) = end {
-            self.check_hidden_loss(vault, taken).await?;
-            if options.left_log.is_none() && differs.is_none() {
-                differs = self.compare_old_keys(vault, taken, (processes, end), alarms).await?;
-            }
+        let (taken, before) = (examined.taken, vault.head().lineage.clone());
+        let source = &taken.for_admission(vault);
+        let request = Request::Store(source, options.left_log.as_deref());
+        let granted = self.admit(vault, request, Some(examined)).await?;
+        self.raise(vault, granted.doubt, alarms).await?;
+        let options = &SnapshotOptions { left_log: granted.differs, ..options.clone() };
+        // The revision log has seen the keys go, or the admission has found the loss already.
+        let is_explained = !source.is_whole || alarms.iter().any(|it| it.kind == Kind::LostKeys);
+        let if_suspect = if is_explained { options.if_suspect } else { IfSuspect::Stop };
+        let wary = SnapshotOptions { if_suspect, ..options.clone() };
+        let mut outcome = vault.snapshot(taken.content.source(), &wary).await?;
+        if let Outcome::Suspect { number, revision } = outcome {
+            let granted =
+                self.admit(vault, Request::StoreShrunk(number, revision), Some(examined)).await?;
+            self.raise(vault, granted.doubt, alarms).await?;
+            outcome = vault.snapshot(taken.content.source(), options).await?;
         }
-        let doubts = self.check_doubts(vault, taken, end, alarms).await?;
-        let differs =
-            doubts.as_ref().and_then(|found| found.evidence.difference.clone()).or(differs);
-        let status = &taken.choice.status;
-        let is_chosen = self.takes_over && self.state.was_refused(&mark(vault, status));
-        let differs = differs.or(is_chosen.then(|| "it was refused before".to_owned()));
-        let options =
-            &SnapshotOptions { left_log: options.left_log.clone().or(differs), ..options.clone() };
-        let (fork, mut reason) = match self.admit_and_commit(vault, taken, options, alarms).await? {
-            Outcome::Diverged { reason, .. } | Outcome::Unrelated { reason }
-                if matches!(taken.content, Content::Log(_)) =>
-            {
-                return Err(SnapshotError::Unfit { detail: reason }.into());
-            }
+        let (fork, reason) = match outcome {
             Outcome::Diverged { fork, reason } => (fork, reason),
             Outcome::Unrelated { reason } => (0, reason),
             outcome => return Ok(outcome),
         };
-        self.check_majority(vault, taken).await?;
-        if !self.takes_over {
-            let found = match doubts {
-                Some(found) => found,
-                None => Recognition::collect(vault, taken).await?,
-            };
-            let checked = found.check(vault, taken, (fork, reason)).await;
-            if let Err(RoundError::Empty { .. } | RoundError::Unrelated { .. }) = checked {
-                self.context.shared.lock().state.unrelated = Some(mark(vault, status));
-            }
-            reason = checked?;
+        if !source.is_whole {
+            return Err(SnapshotError::Unfit { detail: reason }.into());
         }
-        if !taken.linearizable {
-            let reason = format!(
-                "{reason}; there is no quorum to confirm this history, so it is not stored yet"
-            );
-            return Ok(Outcome::Late { reason });
-        }
-        self.check_silent_voters(vault, taken).await?;
-        let is_confirmed = self.succeed(vault, (status, Some(taken)), &reason).await?;
+        examined.fork = (fork, reason.clone());
+        let granted = self.admit(vault, Request::Fork(source, &reason), Some(examined)).await?;
+        let (reason, is_confirmed) = (granted.differs.unwrap_or(reason), granted.is_confirmed);
         vault.refresh().await?;
         if vault.head().lineage != before {
             let reason = "another writer began a new timeline during this backup".to_owned();
@@ -212,7 +184,7 @@ impl Round<'_> {
         let options =
             SnapshotOptions { new_lineage: Some(reason), is_confirmed, ..options.clone() };
         let outcome = vault.snapshot(taken.content.source(), &options).await?;
-        if self.confirms_start.get() && matches!(outcome, Outcome::Committed(_)) {
+        if examined.is_unchecked && matches!(outcome, Outcome::Committed(_)) {
             self.confirm_start(vault).await;
         }
         Ok(outcome)

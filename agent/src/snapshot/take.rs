@@ -15,6 +15,7 @@ use crate::etcd::member::{self, Choice, Survey};
 use crate::etcd::stream::{self as source, Deadlines, Received};
 use crate::etcd::survey;
 
+use crate::admission;
 use crate::snapshot::audit::{LogSource, Logged};
 use crate::snapshot::whole::{self, ReaderError, Scan, SpoolReader, Spooled};
 use crate::stop::{Stop, StopOnDrop};
@@ -23,6 +24,7 @@ use holdfast_api::etcdserverpb::SnapshotRequest;
 use holdfast_bolt::Db;
 use holdfast_core::meta::Restored;
 use holdfast_restore::spool::{Spool, SpoolWriter};
+use holdfast_vault::Vault;
 use holdfast_vault::proto::HashKv;
 use holdfast_vault::snapshot::Source;
 use std::sync::{Arc, OnceLock};
@@ -128,9 +130,21 @@ impl MemberSnapshot {
         self.last_restore().filter(|it| it.cluster_id == self.choice.status.cluster_id)
     }
 
-    /// See [`Restored::lost_after_ms`].
-    pub(super) fn lost_after_ms(&self) -> Option<i64> {
-        self.last_restore()?.lost_after_ms
+    /// What its admission to this vault depends on.
+    pub(super) fn for_admission(&self, vault: &Vault) -> admission::Source {
+        let (facts, restored) = (self.content.source().facts(), self.restored());
+        let vault = Some(vault.access().cluster().to_string());
+        admission::Source {
+            is_whole: self.is_whole(),
+            is_linearizable: self.linearizable,
+            key_count: facts.key_count,
+            compact_revision: facts.compact_revision,
+            has_given_data: self.was_restored(),
+            is_restored: restored.is_some(),
+            moment: restored.as_ref().and_then(|it| it.moment),
+            is_of_vault: restored.is_some_and(|it| it.vault == vault),
+            lost_after_ms: self.last_restore().and_then(|it| it.lost_after_ms),
+        }
     }
 
     fn last_restore(&self) -> Option<Restored> {

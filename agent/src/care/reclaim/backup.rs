@@ -1,6 +1,7 @@
 //! The vault's part in `reclaim`: the lock, and the proof that it has what etcd will forget.
 
 use super::{ASK_EVERY, Error};
+use crate::admission::has_other_writer;
 use crate::config::Config;
 use crate::etcd::continuity::{Continuity, HistoryEnd};
 use crate::log::rival;
@@ -62,8 +63,10 @@ impl<'a> Backup<'a> {
         let began = Instant::now();
         while began.elapsed() < LOG_TIMEOUT.max(self.log_delay()) {
             self.vault.refresh().await?;
-            if !rival::is_possible(&self.vault, &AgentState::load(&self.config.state_directory)?)
-                || !rival::is_full(client).await
+            if !has_other_writer(
+                self.vault.head(),
+                &AgentState::load(&self.config.state_directory)?,
+            ) || !rival::is_full(client).await
                 || rival::is_lease_renewed(client, &self.vault).await?
             {
                 break;

@@ -106,7 +106,7 @@ impl Worker {
         // A take-over that has begun a lineage, as after a recovery, answers no second question.
         let takes_over = takes_over && (lineage.is_none() || vault.head().lineage == lineage);
         // A stream that has waited may be older than a fallback chain.
-        let is_confirmed = round.has_stored_confirmed.get() && keyless.waiting.is_none();
+        let is_confirmed = report.is_confirmed && keyless.waiting.is_none();
         report.fall_short(Cause::Policy, context.config.window_problem(vault));
         report.fall_short(Cause::Policy, context.config.prune_obstacle());
         keyless.waiting = None;
@@ -233,12 +233,8 @@ impl Worker {
         }
         let mut current = self.context.shared.lock();
         current.state.last_error.clone_from(&text);
-        match error {
-            RoundError::StillWritten { refused, .. } => {
-                current.state.refused = Some(refused.clone());
-            }
-            _ if error.is_store() || error.is_etcd() => current.state.lose_contact(),
-            _ => {}
+        if error.is_store() || error.is_etcd() {
+            current.state.lose_contact();
         }
         drop(current);
         if error.is_alarm() {

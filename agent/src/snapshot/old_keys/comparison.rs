@@ -4,6 +4,7 @@
 //! A rollback loses the end of a history. So the keys that were written last decide, and a write
 //! that both sides have vouches for all writes before it.
 
+use crate::admission::OldKeys;
 use holdfast_core::record::KeyValue;
 use holdfast_restore::text::count;
 use std::collections::HashMap;
@@ -11,16 +12,6 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
 /// At least so many of the vault's last keys are kept, and at most twice as many, in 45 MiB.
 pub(super) const WINDOW_KEYS: usize = 200_000;
-
-/// The result, with its reason.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Compared {
-    Continues,
-    Differs(String),
-    /// Deletions explain it as well as a rollback does.
-    Lacks(String),
-    Unreadable(String),
-}
 
 /// A key's last record, without the value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -36,7 +27,7 @@ struct Version {
 
 /// Takes all records of the vault, and then all of the cluster, each in their order.
 #[derive(Default)]
-pub(super) struct OldKeys {
+pub(super) struct KeyComparison {
     /// The revision of the vault's newest snapshot.
     snapshot: i64,
     /// The last revision of the log after it.
@@ -74,9 +65,9 @@ impl Version {
     }
 }
 
-impl OldKeys {
-    pub(super) fn new(snapshot: i64, end: i64, window: usize) -> OldKeys {
-        OldKeys { snapshot, end, window, ..OldKeys::default() }
+impl KeyComparison {
+    pub(super) fn new(snapshot: i64, end: i64, window: usize) -> KeyComparison {
+        KeyComparison { snapshot, end, window, ..KeyComparison::default() }
     }
 
     pub(super) fn add_from_vault(&mut self, revision: i64, record: &KeyValue<'_>) {
@@ -111,7 +102,7 @@ impl OldKeys {
 
     /// A record that the snapshot lacks, or has with other content, is left to the round, which can
     /// tell corruption from a rollback. A key with a lease is expected to vanish.
-    pub(super) fn result(&self) -> Compared {
+    pub(super) fn result(&self) -> OldKeys {
         let (keys, end) = (|| self.keys.iter().flat_map(HashMap::values), self.end);
         let present = || keys().filter(|(own, _)| own.created > 0);
         let differing = present().filter(|(own, stored)| {
@@ -120,7 +111,7 @@ impl OldKeys {
         });
         if let differing @ 1.. = differing.count() + self.unknown {
             let records = count(differing, "record");
-            return Compared::Differs(format!(
+            return OldKeys::Differs(format!(
                 "for {records}, it has another history up to revision {end}"
             ));
         }
@@ -131,11 +122,11 @@ impl OldKeys {
             own.created == 0 && stored.created > shared && !stored.is_leased
         });
         match missing.count() {
-            0 if shared >= self.forgotten => Compared::Continues,
+            0 if shared >= self.forgotten => OldKeys::Continues,
             0 => {
-                Compared::Lacks(format!("all records of revisions {} to {end}", self.forgotten + 1))
+                OldKeys::Lacks(format!("all records of revisions {} to {end}", self.forgotten + 1))
             }
-            keys => Compared::Lacks(format!("the newest {} of revision {end}", count(keys, "key"))),
+            keys => OldKeys::Lacks(format!("the newest {} of revision {end}", count(keys, "key"))),
         }
     }
 }
@@ -163,12 +154,12 @@ mod tests {
     }
 
     /// The vault has a snapshot after so many of the `stored` writes, and the rest in its log.
-    fn compare(stored: &[Write], in_snapshot: usize, cluster: &[Write], window: usize) -> Compared {
+    fn compare(stored: &[Write], in_snapshot: usize, cluster: &[Write], window: usize) -> OldKeys {
         let revision = |writes: usize| i64::try_from(writes).unwrap() + 1;
-        let mut keys = OldKeys::new(revision(in_snapshot), revision(stored.len()), window);
+        let mut keys = KeyComparison::new(revision(in_snapshot), revision(stored.len()), window);
         let sides = [
-            (stored, OldKeys::add_from_vault as fn(&mut OldKeys, i64, &KeyValue<'_>)),
-            (cluster, OldKeys::add_from_cluster),
+            (stored, KeyComparison::add_from_vault as fn(&mut KeyComparison, i64, &KeyValue<'_>)),
+            (cluster, KeyComparison::add_from_cluster),
         ];
         for (writes, add) in sides {
             let mut records = Vec::from_iter(compacted(writes));
@@ -184,7 +175,7 @@ mod tests {
     }
 
     fn differs(stored: &[Write], in_snapshot: usize, cluster: &[Write]) -> bool {
-        matches!(compare(stored, in_snapshot, cluster, WINDOW_KEYS), Compared::Differs(_))
+        matches!(compare(stored, in_snapshot, cluster, WINDOW_KEYS), OldKeys::Differs(_))
     }
 
     fn writes() -> impl Strategy<Value = Vec<Write>> {
@@ -198,11 +189,11 @@ mod tests {
         ) {
             let mut stored = [&first[..], &logged].concat();
             let found = compare(&stored, first.len(), &[&stored[..], &later].concat(), window);
-            prop_assert!(!matches!(found, Compared::Differs(_)));
+            prop_assert!(!matches!(found, OldKeys::Differs(_)));
             // A last record that it still has explains all missing keys.
             stored.push((9, Some(0)));
             let found = compare(&stored, first.len(), &[&stored[..], &later].concat(), window);
-            prop_assert_eq!(found, Compared::Continues);
+            prop_assert_eq!(found, OldKeys::Continues);
         }
 
         #[test]
@@ -212,7 +203,7 @@ mod tests {
             let stored = [&first[..], &[(9, Some(0))], &lost].concat();
             let hidden = vec![(7, None); lost.len() + 2];
             let cluster = [&first[..], &hidden, &later].concat();
-            prop_assert_ne!(compare(&stored, first.len(), &cluster, window), Compared::Continues);
+            prop_assert_ne!(compare(&stored, first.len(), &cluster, window), OldKeys::Continues);
         }
 
         #[test]

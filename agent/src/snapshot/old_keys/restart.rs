@@ -1,6 +1,6 @@
-//! Whether a member has restarted since a snapshot. Without that, no old disk can have come into
-//! the cluster. No input or output happens here.
+//! Whether a member has restarted since a snapshot. No input or output happens here.
 
+use crate::admission::Restart;
 use holdfast_vault::proto::Facts;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -20,19 +20,6 @@ pub(in crate::snapshot) struct Processes {
     pub(super) started_ms: BTreeMap<u64, Option<i64>>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Restart {
-    /// The same process, under the same leader, has given both snapshots.
-    Excluded,
-    /// That member and a majority have run all the time.
-    OfMinority,
-    /// Neither a term nor a start time suggests one, but start times are missing or close.
-    Unknown,
-    Likely,
-    /// All have restarted without a higher term, which only old disks allow.
-    OnOldDisks,
-}
-
 impl Processes {
     fn start_of(&self, member: u64) -> Option<i64> {
         *self.started_ms.get(&member)?
@@ -40,7 +27,7 @@ impl Processes {
 
     /// `known` is from this agent's last backup. No single witness suffices: an old disk can repeat
     /// a term, a clock can be wrong, and an agent can lose its state.
-    pub(super) fn restart_since(&self, stored: &Facts, known: &Processes) -> Restart {
+    pub(in crate::snapshot) fn restart_since(&self, stored: &Facts, known: &Processes) -> Restart {
         let is_same = |member| Some(self.start_of(member)? == known.start_of(member)?);
         let is_own = known.snapshot == (stored.revision, stored.taken_ms);
         if is_own

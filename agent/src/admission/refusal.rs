@@ -1,0 +1,75 @@
+//! Why a cluster is not the vault's, and what a person can do about it.
+
+use crate::etcd::failures::RUNBOOK;
+use holdfast_restore::text::count;
+
+const UNRELATED: &str = "this is not the cluster in the vault";
+const IF_UNRELATED: &str = "nothing was stored. If the cluster has lost its data, run `holdfast \
+     recover`. Otherwise correct etcd.endpoints or vault.clusterId, make a vault for it with \
+     `holdfast vault init`, or begin its history in this vault with `holdfast backup --take-over`";
+
+/// Why a cluster is not the vault's.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// It has other data, for this reason.
+    #[error("{UNRELATED}: {0}; {IF_UNRELATED}")]
+    Unrelated(String),
+    /// Its majority may run on old disks. With the voters that do not answer.
+    #[error("{UNRELATED}: the majority may have lost writes (see {RUNBOOK}); {IF_UNRELATED}")]
+    Majority(Vec<u64>),
+    /// It has begun anew, without the data that the vault has.
+    #[error(
+        "{UNRELATED}: {}, and snapshot {number} has {}{}; nothing was stored. Bring the data back \
+         with `holdfast recover`. If this is intended, run `holdfast backup --take-over`",
+        begun_anew(*.keys),
+        count(*.stored_keys, "key"),
+        .log_end.map(|end| format!(" and a log up to revision {end}")).unwrap_or_default()
+    )]
+    Empty {
+        /// The cluster's keys.
+        keys: u64,
+        /// The newest snapshot.
+        number: u64,
+        /// That snapshot's keys.
+        stored_keys: u64,
+        /// The last revision of the log after it.
+        log_end: Option<i64>,
+    },
+    /// The vault's own cluster lives.
+    #[error(
+        "another cluster still writes the vault's history ({sign}), and this one differs from it: \
+         {reason}; nothing was stored. If this is a rehearsal or an old node, stop its agent or \
+         give it another vault. To back up this cluster instead, run `holdfast backup --take-over`"
+    )]
+    StillWritten {
+        /// That cluster's last sign of life.
+        sign: String,
+        /// How the two differ.
+        reason: String,
+        /// Both have the same history so far.
+        is_twin: bool,
+    },
+    /// A cluster of `holdfast run` has claimed the vault, under this installation's name.
+    #[error(
+        "the vault belongs to another cluster, of the installation {0:?}; nothing was stored. Give \
+         this cluster another vault. To back it up here instead, run `holdfast backup --take-over`"
+    )]
+    Claimed(String),
+}
+
+impl Refusal {
+    /// Whether the cluster may be the vault's own, and has lost its data. That binds all agents.
+    pub(crate) fn is_for_loss(&self) -> bool {
+        matches!(self, Refusal::Unrelated(_) | Refusal::Majority(_) | Refusal::Empty { .. })
+    }
+}
+
+fn begun_anew(keys: u64) -> String {
+    match keys {
+        0 => "etcd is empty".to_owned(),
+        _ => format!(
+            "etcd has begun anew: it has {}, only its first records can be the vault's",
+            count(keys, "key")
+        ),
+    }
+}

@@ -1,0 +1,194 @@
+//! Whether another cluster still writes the vault's history.
+//!
+//! Only that tells a restored cluster from a rehearsal or an old node. A cluster without a log
+//! shows fewer signs of life, so a newcomer may get in; one that has run all the time then wins the
+//! vault back. A refusal is kept in the agent's state, and no silence of the writer ends it.
+
+use super::{Admission, Facts, Refusal, Rule, Source, Twin, Wait, refuse, unknown};
+use crate::report::state::{AgentState, ClusterMark};
+use holdfast_restore::recover::leader::{Occupant, Occupied};
+use holdfast_restore::text;
+use holdfast_vault::format::hex;
+use holdfast_vault::proto::{Commit, LogEpoch};
+
+/// Why an agent writes neither the log nor snapshots.
+pub(crate) const MAY_BE_COPY: &str = "etcd has the alarm NOSPACE, and its /metrics show none of \
+     the processes that the last writer of the log has seen, so one of two clusters may be a copy. \
+     Stop the agent of any rehearsal. In the right cluster, run `holdfast reclaim`, or else \
+     `holdfast backup --take-over`";
+const EARLIER: &str = "it did when this one was refused, and may only pause";
+const UNREADABLE: &str = "or it may: none of its snapshots can be read to find its members";
+const NO_LEASE: &str = "that agent does not hold the lease in this cluster";
+
+/// The newest epoch of the log, if it belongs to the vault's timeline.
+pub(crate) fn current_epoch(head: &Commit) -> Option<&LogEpoch> {
+    let lineage = &head.lineage.as_ref()?.lineage_id;
+    head.log_epochs().last().filter(|last| last.lineage_id == lineage)
+}
+
+/// Whether the vault's timeline has a log whose last writer was another agent.
+pub(crate) fn has_other_writer(head: &Commit, state: &AgentState) -> bool {
+    let own = state.followed.as_ref().map(|followed| followed.epoch);
+    current_epoch(head).is_some_and(|last| Some(last.epoch) != own)
+}
+
+fn still_written(sign: Option<String>, reason: &str) -> Rule {
+    let refusal = |sign| Refusal::StillWritten { sign, reason: reason.to_owned(), is_twin: false };
+    sign.map(refusal).map_or(Ok(()), refuse)
+}
+
+impl Twin {
+    pub(super) fn answer(&self) -> Admission {
+        match self.clone() {
+            Twin::Certain(sign) => Admission::Refuse(Refusal::StillWritten {
+                sign,
+                reason: NO_LEASE.to_owned(),
+                is_twin: true,
+            }),
+            Twin::Possible(sign) => Admission::Wait(Wait::Unknown(format!(
+                "during NOSPACE, only the agent that writes the revision log takes one ({sign}); \
+                 run `holdfast reclaim`"
+            ))),
+        }
+    }
+}
+
+impl Facts<'_> {
+    /// Stops a cluster that has the vault's history so far, while another one writes the log. With
+    /// `--take-over`, gives the reason for a new timeline instead.
+    pub(super) fn twin(&self) -> Rule<Option<String>> {
+        let earlier = self.state.refused.as_ref().filter(|refused| refused.is_twin);
+        let is_open = self.agent.is_undecided && has_other_writer(&self.head, self.state);
+        if !is_open && earlier.is_none() || self.has_other_id()? {
+            return Ok(None);
+        }
+        let lineage = &self.cluster()?.mark.lineage;
+        let twin = match self.lease()? {
+            Ok(true) => return Ok(None),
+            _ if earlier.is_some_and(|earlier| earlier.lineage == *lineage) => {
+                Some(Twin::Certain(EARLIER.to_owned()))
+            }
+            Err(_) if !self.agent.has_rival => None,
+            _ => self.twin_sign()?.clone(),
+        };
+        match twin {
+            Some(_) if self.agent.takes_over => Ok(Some(NO_LEASE.to_owned())),
+            Some(twin) => Err(twin.answer()),
+            None if !self.may_be_full_copy()? => Ok(None),
+            None if self.agent.takes_over => {
+                Ok(Some("it is full, and cannot be told from a copy".to_owned()))
+            }
+            None => unknown(MAY_BE_COPY),
+        }
+    }
+
+    /// Neither a full cluster nor a copy of its disks grants a lease, and neither may ever write.
+    /// One whose members have all restarted looks like a copy too, so `reclaim` is not stopped.
+    fn may_be_full_copy(&self) -> Rule<bool> {
+        Ok(!self.agent.is_for_reclaim
+            && self.has_stored_id()?
+            && *self.is_full()?
+            && *self.has_unknown_processes()?)
+    }
+
+    pub(super) fn check_earlier_refusal(&self, reason: &str) -> Rule {
+        let was_refused = self.cluster()?.mark.is_cluster_of(self.state.refused.as_ref());
+        still_written(was_refused.then(|| EARLIER.to_owned()), reason)
+    }
+
+    /// Where this agent last saw its cluster, if another timeline has replaced that one since.
+    fn displaced(&self) -> Rule<Option<&ClusterMark>> {
+        let own = &self.cluster()?.mark;
+        let followed = self.state.followed.as_ref();
+        Ok(followed.filter(|mark| mark.lineage != own.lineage && mark.cluster_id == own.cluster_id))
+    }
+
+    /// Whether a newcomer that no person has chosen has displaced this cluster, although it was
+    /// never lost: it has the same leader as before.
+    pub(super) fn wins_vault_back(&self) -> Rule<bool> {
+        let raft_term = self.cluster()?.mark.raft_term;
+        let both = self.displaced()?.zip(self.head.lineage.as_ref());
+        Ok(both.is_some_and(|(mark, newcomer)| {
+            (mark.raft_term != 0 && mark.raft_term == raft_term)
+                && (!newcomer.is_confirmed && hex(&newcomer.parent_id) == mark.lineage)
+        }))
+    }
+
+    /// Stops a cluster with another history while the vault's own one shows life.
+    pub(super) fn check_other_cluster(&self, source: &Source, reason: &str) -> Rule {
+        let (own, followed) = (&self.cluster()?.mark, self.state.followed.as_ref());
+        // A successor that lives would write a log if this agent does, unless a person chose it.
+        let is_confirmed = self.head.lineage.as_ref().is_some_and(|now| now.is_confirmed);
+        let has_log = self.agent.has_log && !self.head.log_epochs().is_empty();
+        let has_lost = self.displaced()?.is_some() && (is_confirmed || !has_log);
+        let is_last_writer = followed
+            .is_some_and(|mark| mark.lineage == own.lineage && mark.epoch == self.head.epoch)
+            || !has_lost && self.may_log_follow_outvoted()?;
+        if !own.is_cluster_of(followed) {
+            still_written(self.sign_of_predecessor(source)?, reason)?;
+        }
+        if is_last_writer {
+            return Ok(());
+        }
+        let sign = match (current_epoch(&self.head), &self.newest) {
+            (Some(_), _) => self.writer_sign()?.clone(),
+            (None, Some(newest)) if has_lost && self.agent.is_on_schedule => {
+                Some(format!("a snapshot was taken at {}", text::time(newest.taken_ms)))
+            }
+            (None, _) => None,
+        };
+        still_written(sign, reason)?;
+        if self.may_be_full_copy()? { unknown(MAY_BE_COPY) } else { Ok(()) }
+    }
+
+    /// Whether the log's writer is an agent of this cluster that may follow an outvoted member.
+    fn may_log_follow_outvoted(&self) -> Rule<bool> {
+        let is_outsider = self.agent.has_rival || self.agent.has_left_timeline;
+        if !self.agent.has_outvoted || is_outsider || !self.has_stored_id()? {
+            return Ok(false);
+        }
+        self.lease()?.clone().or_else(unknown)
+    }
+
+    /// A sign of life of the cluster that has stored the vault's newest snapshot, if that has
+    /// another id. Unlike the log, these signs also show where only cron jobs write to the vault.
+    fn sign_of_predecessor(&self, source: &Source) -> Rule<Option<String>> {
+        let Some(newest) = &self.newest else { return Ok(None) };
+        let is_given_up = source.lost_after_ms == Some(newest.taken_ms);
+        if !self.has_readable_snapshot()? && (source.has_given_data || source.is_restored) {
+            return Ok((!is_given_up).then(|| UNREADABLE.to_owned()));
+        }
+        // An empty etcd that was backed up by mistake has no claim to the vault.
+        let stored = self.stored()?;
+        if stored.key_count == 0 && !source.is_restored || !self.has_other_id()? {
+            return Ok(None);
+        }
+        // What this agent has stored itself shows no other writer. The restore may have read a
+        // replica that lagged, and its clock may have been wrong, so commit and time must be later.
+        let own = self.state.followed.as_ref().and(self.state.snapshot.as_ref());
+        let is_later = |(commit, time_ms)| newest.number > commit && newest.taken_ms > time_ms;
+        if own.is_none_or(|own| own.number != newest.number) && source.moment.is_some_and(is_later)
+        {
+            let (number, time) = (newest.number, text::time(newest.taken_ms));
+            return Ok(Some(format!(
+                "it took snapshot {number} at {time}, after this one was restored"
+            )));
+        }
+        let living = self.old_members()?.iter().find(|it| match it.occupant {
+            Occupant::Cluster(id) => id.is_none_or(|id| id == stored.etcd_cluster_id),
+            // That cluster with a new CA, or a new installation. Only an operator can tell.
+            Occupant::Closed => !is_given_up,
+        });
+        Ok(living.map(|Occupied { name, url, .. }| {
+            format!("its member {} answers at {}", name.escape_debug(), url.escape_debug())
+        }))
+    }
+
+    /// Why a cluster cannot continue a timeline that has no snapshot left to compare it with.
+    pub(super) fn restored_beside(&self, source: &Source) -> Rule<Option<String>> {
+        let both = source.moment.filter(|_| source.is_of_vault).zip(self.head.lineage.as_ref());
+        let is_later = both.is_some_and(|((commit, _), lineage)| commit >= lineage.since_number);
+        Ok((is_later && !self.has_readable_snapshot()?)
+            .then(|| "it was restored after the vault's timeline began".to_owned()))
+    }
+}
