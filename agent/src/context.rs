@@ -113,6 +113,7 @@ impl Context {
             | Kind::LogWithoutLease
             | Kind::LogWatch
             | Kind::LogUpload
+            | Kind::LogLag
             | Kind::LogChain => config.revision_log.is_none(),
             Kind::ReplicaCopy | Kind::ReplicaLog | Kind::ReplicaLoss => {
                 config.vault.replicas.iter().all(|replica| replica != subject)

@@ -11,6 +11,7 @@
 mod copy;
 mod election;
 mod events;
+mod lag;
 mod link;
 mod no_space;
 mod pacing;
@@ -111,6 +112,20 @@ pub(crate) async fn run(
     link: &LogLink,
     config: RevisionLogConfig,
     (shutdown, shared): (&Shutdown, Handle),
+) {
+    tokio::select! {
+        () = write(context, link, config, shutdown, shared) => {}
+        () = lag::watch(context, link, config.overdue()) => {}
+    }
+}
+
+#[holdfast_vault::boxed(?Send)]
+async fn write(
+    context: &Context,
+    link: &LogLink,
+    config: RevisionLogConfig,
+    shutdown: &Shutdown,
+    shared: Handle,
 ) {
     context.metrics.log.active.set(0);
     let log_with = |access: &Arc<Access>, spool: LogSpool| Log {

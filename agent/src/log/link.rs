@@ -10,6 +10,7 @@ use holdfast_vault::access::Access;
 use std::sync::Arc;
 use tokio::sync::Notify;
 use tokio::sync::watch::Sender;
+use tokio::time::Instant;
 
 /// The shared values.
 #[derive(Debug, Default)]
@@ -18,6 +19,8 @@ pub struct LogLink {
     pub(super) incident: Sender<Option<Incident>>,
     /// The newest log object that this agent has stored, and its last revision.
     pub(crate) stored_place: Sender<Option<(Place, i64)>>,
+    /// Up to when that object has all writes.
+    pub(super) complete_at: Sender<Option<Instant>>,
     /// Whether the vault's store has not taken the log for a while.
     pub(super) is_store_away: Sender<bool>,
     /// Whether the vault has lost something that its newest state needs.

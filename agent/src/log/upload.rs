@@ -4,10 +4,10 @@ use super::pacing::without_pauses;
 use super::{Incident, Log, Place};
 use crate::report::metrics::gauge;
 use crate::report::problems::Kind;
-use holdfast_policies::duration::millis;
 use holdfast_vault::StoreError;
 use holdfast_vault::log::{Bundler, store_verified};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The time limit of the first attempt. It doubles, so that a slow line gets through too.
 const FIRST_LIMIT: Duration = Duration::from_secs(10);
@@ -48,17 +48,16 @@ impl Log<'_> {
             self.context.shared.note_store("log", !has_answered);
             match stored {
                 Ok(Ok(())) => {
-                    // After an outage, the vault lags until the spool has nearly run empty.
-                    match self.is_late(waiting.end) {
-                        true => attempts.note("the upload has not caught up yet"),
-                        false => attempts.succeeded(),
-                    }
+                    attempts.succeeded();
                     limit = FIRST_LIMIT;
                     metrics.uploaded_bytes.inc_by(bytes.len() as u64);
                     if let Some((revision, complete_ms)) = waiting.end {
                         if !*self.link.has_loss.borrow() {
                             self.context.shared.note_recovery_point(store.address(), complete_ms);
                         }
+                        let age_ms = self.context.env.clock.now_ms().saturating_sub(complete_ms);
+                        let age = Duration::from_millis(age_ms.try_into().unwrap_or(0));
+                        self.link.complete_at.send_replace(Instant::now().checked_sub(age));
                         self.link.stored_place.send_replace(Some((place, revision)));
                         metrics.revision.set(revision);
                         self.link.stored.send_replace(revision);
@@ -79,12 +78,6 @@ impl Log<'_> {
                 }
             }
         }
-    }
-
-    /// Whether an object with this end is overdue. One from before a restart has none.
-    fn is_late(&self, end: Option<(i64, i64)>) -> bool {
-        let due_ms = self.context.env.clock.now_ms() - millis(self.config.overdue());
-        end.is_none_or(|(_, complete_ms)| complete_ms < due_ms)
     }
 
     /// Stores the bundle that ends with an object. Without it, readers only need more requests.

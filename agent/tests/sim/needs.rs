@@ -25,7 +25,7 @@ fn explanation(fault: Fault, kind: Kind, node: usize) -> Option<u64> {
         Kind::LogUpload => (is_down(VAULT), RESUMES),
         Kind::LogWatch => (is_etcd, RESUMES),
         Kind::LogChain | Kind::LogStart => (is_vault, RESUMES),
-        Kind::LogTakeover => (is_vault || is_etcd, RESUMES),
+        Kind::LogTakeover | Kind::LogLag => (is_vault || is_etcd, RESUMES),
         Kind::ReplicaCopy => (is_vault || is_down(REPLICA), RESUMES),
         Kind::ReplicaLog | Kind::ReplicaLoss => (is_down(VAULT) || is_down(REPLICA), RESUMES),
         Kind::ClockSkew => (is_clock, NEXT_BACKUP),

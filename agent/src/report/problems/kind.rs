@@ -116,6 +116,8 @@ kinds! {
     LogUpload "log_upload" => Duty("the revision log waits in the spool"),
     /// The store takes log objects, but its chain cannot be read.
     LogChain "log_chain" => Duty("cannot read the vault that the revision log goes to"),
+    /// The vault's log is older than three minutes, or than three upload intervals.
+    LogLag "log_lag" => Duty("the revision log is overdue"),
     /// The vault has lost something that its newest state needs, or the keys do not open that.
     VaultLoss "vault_loss" => Duty("the vault cannot restore its newest state"),
     /// A commit, a ledger or a page of the catalogue is lost.
