@@ -140,7 +140,7 @@ impl Facts<'_> {
         let mut differs = differs.map(str::to_owned);
         // A snapshot would replace the state with which `holdfast run` has to compare its start.
         if *self.is_start_unchecked()? {
-            if !self.agent.takes_over {
+            if !self.agent.takes_over || source.has_waited {
                 return Err(Admission::Wait(Wait::Member(UNCHECKED.to_owned())));
             }
             differs.get_or_insert("its start cannot be compared with the vault".to_owned());
@@ -193,7 +193,7 @@ impl Facts<'_> {
         self.check_earlier_refusal(&reason)?;
         let is_confirmed = self.wins_vault_back()?;
         if !is_confirmed {
-            self.check_other_cluster(source, &reason)?;
+            self.check_other_cluster(source, members, &reason)?;
         }
         Ok(Admission::NewTimeline { reason, is_confirmed })
     }

@@ -37,8 +37,6 @@ pub(crate) struct Agent {
     pub(crate) has_rival: bool,
     /// Its log has found that the cluster does not continue the vault's timeline.
     pub(crate) has_left_timeline: bool,
-    /// It knows of an outvoted member, which the log's writer may follow.
-    pub(crate) has_outvoted: bool,
     /// The vault's newest snapshot is as recent as its schedule demands.
     pub(crate) is_on_schedule: bool,
 }
@@ -50,6 +48,8 @@ pub(crate) struct Source {
     /// It is a member's database, and not made from the log.
     pub(crate) is_whole: bool,
     pub(crate) is_linearizable: bool,
+    /// An earlier backup has taken it, and left it in the spool.
+    pub(crate) has_waited: bool,
     pub(crate) key_count: u64,
     pub(crate) compact_revision: i64,
     /// It has more revisions than raft entries, so its cluster was given its data.
@@ -158,8 +158,8 @@ questions! {
         Twin => twin_sign: Option<Twin>,
         /// A sign that the log goes on.
         Writer => writer_sign: Option<String>,
-        /// Whether etcd has the alarm NOSPACE.
-        Full => is_full: bool,
+        /// Whether etcd has the alarm NOSPACE; `None`: it does not answer.
+        Full => is_full: Option<bool>,
         /// Whether another agent has written the log, and has seen none of the members' processes.
         Processes => has_unknown_processes: bool,
         /// Whether any agent has refused this cluster as one that has lost data.

@@ -50,7 +50,7 @@ impl Facts<'_> {
         match () {
             () if self.agent.takes_over => Ok(()),
             () if self.doubts_majority(members)? => refuse(Refusal::Majority(Vec::new())),
-            () if !self.has_lost_data()? => Ok(()),
+            () if !*self.is_refused_by_any()? => Ok(()),
             () if members.is_undecided => unconfirmed(),
             () => self.check_silent_voters(members),
         }
@@ -59,14 +59,7 @@ impl Facts<'_> {
     /// Whether an outvoted member may have writes that the majority has lost. After a refusal, its
     /// revision says nothing about that: the majority has gone on, and has sent it later writes.
     fn doubts_majority(&self, members: &Members) -> Rule<bool> {
-        Ok(members.may_be_ahead || members.has_outvoted && self.has_lost_data()?)
-    }
-
-    /// Whether this agent or another has refused the cluster for that.
-    fn has_lost_data(&self) -> Rule<bool> {
-        let own = &self.cluster()?.mark;
-        let here = self.state.unrelated.as_ref().filter(|known| known.lineage == own.lineage);
-        Ok(own.is_cluster_of(here) || *self.is_refused_by_any()?)
+        Ok(members.may_be_ahead || members.has_outvoted && *self.is_refused_by_any()?)
     }
 
     /// For a cluster that has compacted `end`, the vault's last revision. The comparison reads both

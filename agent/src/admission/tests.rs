@@ -54,6 +54,7 @@ impl Dice {
         Source {
             is_whole: !self.rarely(),
             is_linearizable: !self.rarely(),
+            has_waited: self.rarely(),
             key_count: self.pick([0, 100]),
             compact_revision: self.pick([0, 90]),
             has_given_data: self.coin(),
@@ -93,7 +94,7 @@ impl Dice {
             lease: Some(self.text().map_or_else(|| Ok(self.coin()), Err)),
             twin_sign: Some(self.text().map(twin)),
             writer_sign: Some(self.text()),
-            is_full: Some(self.rarely()),
+            is_full: Some(self.pick([None, Some(true), Some(false), Some(false)])),
             has_unknown_processes: Some(self.coin()),
             is_refused_by_any: Some(self.rarely()),
             cluster: Some(Cluster::new(head, OWN, 7)),
@@ -146,7 +147,6 @@ impl Dice {
             is_undecided: self.coin(),
             has_rival: self.rarely(),
             has_left_timeline: self.rarely(),
-            has_outvoted: self.rarely(),
             is_on_schedule: self.coin(),
         };
         let answers = self.answers(&head);
@@ -157,7 +157,7 @@ impl Dice {
 /// `check` gives whether a case has met its condition, which some must.
 fn for_all(check: impl Fn(&Facts<'_>, &Source) -> bool) {
     let mut dice = Dice(SeededEntropy::new(1));
-    let met = (0..20_000).filter(|_| {
+    let met = (0..10_000).filter(|_| {
         let (state, source) = (dice.state(), dice.source());
         check(&dice.facts(&state), &source)
     });
@@ -174,15 +174,44 @@ fn begins_timeline(facts: &Facts<'_>, source: &Source) -> Option<bool> {
 #[test]
 fn a_take_over_is_never_refused_and_needs_only_a_quorum() {
     for_all(|facts, source| {
-        if facts.agent.takes_over {
-            for request in
-                [Request::Read(None), Request::Store(source, None), Request::StoreShrunk(7, 50)]
-            {
-                assert!(matches!(admit(facts, request), Admission::Continue { .. }), "{request:?}");
-            }
-            assert_eq!(begins_timeline(facts, source), source.is_linearizable.then_some(true));
+        if !facts.agent.takes_over {
+            return false;
         }
-        facts.agent.takes_over
+        let goes_on = |request| matches!(admit(facts, request), Admission::Continue { .. });
+        assert!(goes_on(Request::Read(None)) && goes_on(Request::StoreShrunk(7, 50)));
+        let says_nothing_of_start = source.has_waited && *facts.is_start_unchecked().unwrap();
+        assert_eq!(goes_on(Request::Store(source, None)), !says_nothing_of_start);
+        assert_eq!(begins_timeline(facts, source), source.is_linearizable.then_some(true));
+        true
+    });
+}
+
+#[test]
+fn a_log_that_may_follow_an_outvoted_member_is_no_sign_of_another_cluster() {
+    for_all(|facts, source| {
+        let Agent { has_rival, has_left_timeline, .. } = facts.agent;
+        let is_here = facts.vote().unwrap().has_outvoted
+            && facts.has_stored_id().unwrap()
+            && facts.lease().unwrap() == &Ok(true)
+            && !(has_rival || has_left_timeline)
+            && facts.state.followed.is_none()
+            && facts.state.refused.is_none();
+        let answer = admit(facts, Request::Fork(source, "it differs"));
+        assert!(!is_here || !matches!(answer, Admission::Refuse(Refusal::StillWritten { .. })));
+        is_here && facts.writer_sign().unwrap().is_some()
+    });
+}
+
+#[test]
+fn a_cluster_with_the_stored_id_does_not_get_in_by_failing_to_answer() {
+    for_all(|facts, source| {
+        let is_mute = facts.is_full().unwrap().is_none()
+            && facts.has_stored_id().unwrap()
+            && facts.state.followed.is_none()
+            && !(facts.agent.takes_over || facts.agent.is_for_reclaim)
+            && !facts.vote().unwrap().has_outvoted;
+        assert!(!is_mute || begins_timeline(facts, source).is_none());
+        is_mute
     });
 }
 

@@ -4,7 +4,7 @@
 //! shows fewer signs of life, so a newcomer may get in; one that has run all the time then wins the
 //! vault back. A refusal is kept in the agent's state, and no silence of the writer ends it.
 
-use super::{Admission, Facts, Refusal, Rule, Source, Twin, Wait, refuse, unknown};
+use super::{Admission, Facts, Members, Refusal, Rule, Source, Twin, Wait, refuse, unknown};
 use crate::report::state::{AgentState, ClusterMark};
 use holdfast_restore::recover::leader::{Occupant, Occupied};
 use holdfast_restore::text;
@@ -87,7 +87,7 @@ impl Facts<'_> {
     fn may_be_full_copy(&self) -> Rule<bool> {
         Ok(!self.agent.is_for_reclaim
             && self.has_stored_id()?
-            && *self.is_full()?
+            && self.is_full()?.map_or_else(|| unknown("it has stopped answering"), Ok)?
             && *self.has_unknown_processes()?)
     }
 
@@ -115,7 +115,12 @@ impl Facts<'_> {
     }
 
     /// Stops a cluster with another history while the vault's own one shows life.
-    pub(super) fn check_other_cluster(&self, source: &Source, reason: &str) -> Rule {
+    pub(super) fn check_other_cluster(
+        &self,
+        source: &Source,
+        members: &Members,
+        reason: &str,
+    ) -> Rule {
         let (own, followed) = (&self.cluster()?.mark, self.state.followed.as_ref());
         // A successor that lives would write a log if this agent does, unless a person chose it.
         let is_confirmed = self.head.lineage.as_ref().is_some_and(|now| now.is_confirmed);
@@ -123,7 +128,7 @@ impl Facts<'_> {
         let has_lost = self.displaced()?.is_some() && (is_confirmed || !has_log);
         let is_last_writer = followed
             .is_some_and(|mark| mark.lineage == own.lineage && mark.epoch == self.head.epoch)
-            || !has_lost && self.may_log_follow_outvoted()?;
+            || !has_lost && members.has_outvoted && self.has_writer_here()?;
         if !own.is_cluster_of(followed) {
             still_written(self.sign_of_predecessor(source)?, reason)?;
         }
@@ -141,10 +146,10 @@ impl Facts<'_> {
         if self.may_be_full_copy()? { unknown(MAY_BE_COPY) } else { Ok(()) }
     }
 
-    /// Whether the log's writer is an agent of this cluster that may follow an outvoted member.
-    fn may_log_follow_outvoted(&self) -> Rule<bool> {
+    /// Whether the log's writer is an agent of this cluster. It may follow an outvoted member.
+    fn has_writer_here(&self) -> Rule<bool> {
         let is_outsider = self.agent.has_rival || self.agent.has_left_timeline;
-        if !self.agent.has_outvoted || is_outsider || !self.has_stored_id()? {
+        if is_outsider || !self.has_stored_id()? {
             return Ok(false);
         }
         self.lease()?.clone().or_else(unknown)

@@ -44,7 +44,7 @@ pub(crate) async fn answer<E: From<ChainError> + From<SnapshotError>>(
         }
         Question::Twin => answers.twin_sign = Some(twin(context, vault, client).await?),
         Question::Writer => answers.writer_sign = Some(writer_sign(context, vault).await?),
-        Question::Full => answers.is_full = Some(is_full(client).await),
+        Question::Full => answers.is_full = Some(has_no_space(client).await),
         Question::Processes => {
             answers.has_unknown_processes = Some(copy::is_possible(context, client, vault).await?);
         }

@@ -125,7 +125,6 @@ impl Round<'_> {
             is_undecided: self.link.role() == Role::Undecided,
             has_rival: self.link.has_rival(),
             has_left_timeline: left == Some(newest.lineage_id),
-            has_outvoted: !self.context.outvoted().is_empty(),
             is_on_schedule: keeps_schedule(newest.taken_ms, &rounds, now),
         }
     }
@@ -133,9 +132,10 @@ impl Round<'_> {
     /// The backup has read the other agents' refusals already.
     fn identify(&self, facts: &mut Facts<'_>, Choice { status, .. }: &Choice) {
         let cluster = Cluster::new(&facts.head, status.cluster_id, status.raft_term);
-        let records = &self.context.shared.lock().seen.evidence.records;
-        facts.answers.is_refused_by_any =
-            Some(is_refused(records, &cluster.mark.cluster_id, self.now_ms));
+        let (own, current) = (&cluster.mark, self.context.shared.lock());
+        let here = current.state.unrelated.as_ref().filter(|known| known.lineage == own.lineage);
+        let is_elsewhere = is_refused(&current.seen.evidence.records, &own.cluster_id, self.now_ms);
+        facts.answers.is_refused_by_any = Some(own.is_cluster_of(here) || is_elsewhere);
         facts.answers.cluster = Some(cluster);
     }
 

@@ -140,7 +140,7 @@ impl Round<'_> {
         alarms: &mut Vec<Alarm>,
     ) -> Result<Outcome, RoundError> {
         let (taken, before) = (examined.taken, vault.head().lineage.clone());
-        let source = &taken.for_admission(vault);
+        let source = &taken.for_admission(vault, self.now_ms);
         let request = Request::Store(source, options.left_log.as_deref());
         let granted = self.admit(vault, request, Some(examined)).await?;
         self.raise(vault, granted.doubt, alarms).await?;

@@ -130,13 +130,14 @@ impl MemberSnapshot {
         self.last_restore().filter(|it| it.cluster_id == self.choice.status.cluster_id)
     }
 
-    /// What its admission to this vault depends on.
-    pub(super) fn for_admission(&self, vault: &Vault) -> admission::Source {
+    /// What its admission to this vault depends on, for a backup that began at this time.
+    pub(super) fn for_admission(&self, vault: &Vault, began_ms: i64) -> admission::Source {
         let (facts, restored) = (self.content.source().facts(), self.restored());
         let vault = Some(vault.access().cluster().to_string());
         admission::Source {
             is_whole: self.is_whole(),
             is_linearizable: self.linearizable,
+            has_waited: self.taken_ms < began_ms,
             key_count: facts.key_count,
             compact_revision: facts.compact_revision,
             has_given_data: self.was_restored(),
