@@ -160,7 +160,7 @@ pub struct Config {
     /// How `holdfast run` begins and recovers the cluster.
     #[serde(default, deserialize_with = "values::or_default")]
     pub run: RunConfig,
-    /// Where a snapshot is buffered while a round reads it.
+    /// Where a snapshot is buffered while a backup reads it.
     #[serde(default, deserialize_with = "values::or_default")]
     pub spool: SpoolConfig,
     /// Where the agent keeps its state, with the newest commit that it has seen. It must not be on
@@ -173,7 +173,7 @@ pub struct Config {
     /// The log on standard error.
     #[serde(default, deserialize_with = "values::or_default")]
     pub log: LogConfig,
-    /// How long a round may continue after SIGTERM; keep it below systemd's TimeoutStopSec.
+    /// How long a backup may continue after SIGTERM; keep it below systemd's TimeoutStopSec.
     #[serde(default = "defaults::grace", with = "holdfast_policies::duration")]
     pub shutdown_grace: Duration,
     /// The waiting times that the file does not set.
@@ -290,7 +290,7 @@ impl Config {
         }
     }
 
-    /// The shortest time between two rounds.
+    /// The shortest time between two backups.
     fn interval(&self) -> Option<Duration> {
         let schedule = self.schedule.rounds.schedule(&Zone::utc());
         let first = schedule.next_after(jiff::Timestamp::UNIX_EPOCH);
@@ -304,7 +304,7 @@ impl Config {
         self.revision_log.map(|log| holdfast_policies::duration::millis(log.window))
     }
 
-    /// The schedule of rounds on this machine. The jitter depends on the vault's address, the
+    /// The schedule of backups on this machine. The jitter depends on the vault's address, the
     /// cluster's endpoints and the machine's name, so that agents which all ask 127.0.0.1 start at
     /// different times, too.
     pub fn rounds(&self) -> Schedule {

@@ -50,7 +50,7 @@ impl Context {
         Context { config, env, metrics, shared, vault, receivers }
     }
 
-    /// The schedule of rounds on this machine.
+    /// The schedule of backups on this machine.
     pub fn rounds(&self) -> Schedule {
         self.config.rounds()
     }

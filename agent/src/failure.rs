@@ -7,7 +7,7 @@ use crate::config::ConfigError;
 use crate::config::credentials::CredentialsError;
 use crate::etcd::stream::SourceError;
 use crate::etcd::survey::ConnectError;
-use crate::snapshot::RoundError;
+use crate::snapshot::BackupError;
 use crate::snapshot::import::{ImportError, Problem};
 use crate::vaults::OpenError;
 use holdfast_api::client::ClientError;
@@ -46,7 +46,7 @@ pub fn of_cause(cause: &(dyn Error + 'static)) -> Option<Failure> {
         .or_else(|| cause.downcast_ref().and_then(of_import))
         .or_else(|| cause.downcast_ref().map(of_client))
         .or_else(|| cause.downcast_ref().map(of_connect))
-        .or_else(|| cause.downcast_ref().and_then(of_round))
+        .or_else(|| cause.downcast_ref().and_then(of_backup))
 }
 
 fn of_store(error: &StoreError) -> Option<Failure> {
@@ -206,8 +206,8 @@ fn of_connect(error: &ConnectError) -> Failure {
     }
 }
 
-pub(crate) fn of_round(error: &RoundError) -> Option<Failure> {
-    use RoundError as E;
+pub(crate) fn of_backup(error: &BackupError) -> Option<Failure> {
+    use BackupError as E;
     match error {
         E::Open(error) => of_open(error),
         E::Chain(error) => of_chain(error),
@@ -220,7 +220,7 @@ pub(crate) fn of_round(error: &RoundError) -> Option<Failure> {
         E::Verify(_) if error.is_store() => Some(Failure::StoreUnreachable),
         E::Verify(_) | E::Database(_) | E::Outvoted { .. } => Some(Failure::Damaged),
         E::Refused(_) => Some(Failure::Refused),
-        E::Waiting { .. } | E::NothingStored { .. } | E::ReliefWaits { .. } => {
+        E::Waiting { .. } | E::NothingStored { .. } | E::FallbackWaits { .. } => {
             Some(Failure::WrongKey)
         }
         _ => None,

@@ -15,7 +15,7 @@
 //! | [`context`] | hands all of the above to the rest, and owns the open vault |
 //! | [`log`] | follows every revision |
 //! | `stores` | keeps the replicas and the node's files, and watches what each store can restore |
-//! | [`snapshot`] | one round, from its plan to a verified snapshot |
+//! | [`snapshot`] | one backup, from its plan to a verified snapshot |
 //! | [`failure`] | gives each of the errors above its kind |
 //! | `care` | examines the running etcd, and reclaims its space |
 //! | [`daemon`] | decides what runs when, and runs it |

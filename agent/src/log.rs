@@ -100,7 +100,7 @@ struct Log<'a> {
     pace: RefCell<pacing::Pace>,
     /// An epoch whose writer has just been watched, and has added nothing.
     silent_epoch: Cell<u64>,
-    /// Whether a round was requested for what the last comparison of the members has found.
+    /// Whether a backup was requested for what the last comparison of the members has found.
     has_asked_for_vote: Cell<bool>,
     /// The epoch that this agent writes, if the vault packs its log.
     bundled_epoch: RefCell<Option<LogEpoch>>,
@@ -169,7 +169,7 @@ async fn write(
         () = log.serve() => {}
         () = log.upload() => {}
         () = log.watch_for_rollback() => {}
-        () = log.request_rounds() => {}
+        () = log.request_backups() => {}
     }
 }
 
@@ -182,8 +182,8 @@ pub fn spooled(state_directory: &Path, cluster: ClusterId) -> Vec<Place> {
 /// The last revision that the spool of a state directory has in the vault's present timeline.
 pub async fn last_spooled_revision(state_directory: &Path, vault: &Vault) -> Option<i64> {
     let (access, head) = (vault.access(), vault.head());
-    let (folder, lineage) =
-        (spool_folder(state_directory, access.cluster()), head.lineage.as_ref()?);
+    let (folder, timeline) =
+        (spool_folder(state_directory, access.cluster()), head.timeline.as_ref()?);
     let mut places = spooled(state_directory, access.cluster());
     places.sort_unstable();
     for place in places.into_iter().rev() {
@@ -191,7 +191,7 @@ pub async fn last_spooled_revision(state_directory: &Path, vault: &Vault) -> Opt
         let Some(bytes) = spool::read_file(&folder, place) else { continue };
         let Ok(object) = access.open_log(place, bytes).await else { continue };
         let position = object.position;
-        return (position.lineage_id == lineage.lineage_id).then_some(position.through_revision);
+        return (position.timeline_id == timeline.timeline_id).then_some(position.through_revision);
     }
     None
 }
@@ -337,13 +337,13 @@ impl Log<'_> {
         self.context.metrics.log.incidents.inc();
     }
 
-    /// Reports that etcd has another history, and waits until a round has stored that, or has
+    /// Reports that etcd has another history, and waits until a backup has stored that, or has
     /// failed.
-    async fn leave_lineage(&self, lineage: bytes::Bytes, reason: &str) {
+    async fn leave_timeline(&self, timeline: bytes::Bytes, reason: &str) {
         let text = format!("etcd does not continue the revision log: {reason}");
-        // The round compares etcd with the stored log.
+        // The backup compares etcd with the stored log.
         let _ = tokio::time::timeout(Duration::from_secs(3), self.spool.emptied()).await;
-        self.report(Incident { text, revision: 0, left_lineage: Some(lineage) });
+        self.report(Incident { text, revision: 0, left_timeline: Some(timeline) });
         let failures = || self.context.shared.lock().state.failures;
         let before = failures();
         while self.link.incident().is_some() && failures() <= before {
@@ -351,9 +351,9 @@ impl Log<'_> {
         }
     }
 
-    /// Asks for a round while an incident is open. The pauses grow, so that a watch that keeps
-    /// failing does not have etcd read all the time. Failed rounds have their own pauses.
-    async fn request_rounds(&self) {
+    /// Asks for a backup while an incident is open. The pauses grow, so that a watch that keeps
+    /// failing does not have etcd read all the time. Failed backups have their own pauses.
+    async fn request_backups(&self) {
         let schedule = &self.context.config.schedule;
         let (mut incidents, mut pause) = (self.link.incident.subscribe(), schedule.retry_after);
         loop {
@@ -362,11 +362,11 @@ impl Log<'_> {
             if waiting.elapsed() > schedule.longest_retry {
                 pause = schedule.retry_after;
             }
-            if *self.link.is_in_round.borrow() || self.context.shared.lock().state.failures > 0 {
+            if *self.link.is_in_backup.borrow() || self.context.shared.lock().state.failures > 0 {
                 tokio::time::sleep(Duration::from_millis(200)).await;
                 continue;
             }
-            self.link.round_wanted.notify_one();
+            self.link.backup_wanted.notify_one();
             tokio::time::sleep(pause).await;
             pause = schedule.longest_retry.min(pause * 2);
         }

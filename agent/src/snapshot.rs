@@ -1,4 +1,4 @@
-//! One backup round: from a member's snapshot stream to a verified snapshot in the vault.
+//! One backup: from a member's snapshot stream to a verified snapshot in the vault.
 //!
 //! ```text
 //! reach the store → compare the members → plan → choose one → stream into the spool
@@ -31,7 +31,7 @@ mod take;
 mod whole;
 
 pub use crate::admission::Refusal;
-pub use error::RoundError;
+pub use error::BackupError;
 pub(crate) use error::chain_kind;
 pub use shortfall::{Cause, Shortfall};
 pub use take::MemberSnapshot;
@@ -65,15 +65,15 @@ use std::time::Duration;
 use take::Content;
 use tokio::time::Instant;
 
-/// The input of a round.
-pub struct Round<'a> {
+/// The input of a backup.
+pub struct Backup<'a> {
     context: &'a Context,
     config: &'a Config,
     metrics: &'a Metrics,
     link: &'a LogLink,
-    /// Those of the snapshot that the last round left.
+    /// Those of the snapshot that the last backup left.
     checksums: &'a RefCell<Option<Arc<Checksums>>>,
-    /// When the round began, milliseconds since 1970.
+    /// When the backup began, milliseconds since 1970.
     now_ms: i64,
     /// The agent's state at that time.
     state: AgentState,
@@ -84,12 +84,12 @@ pub struct Round<'a> {
     pub(crate) is_for_reclaim: bool,
 }
 
-/// The report of a completed round.
+/// The report of a completed backup.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct RoundReport {
+pub struct BackupReport {
     /// The catalogue entry of the snapshot that protects the cluster now.
     pub entry: CatalogueEntry,
-    /// Whether this round stored it. If not, it is another writer's and as new as this round's
+    /// Whether this backup stored it. If not, it is another writer's and as new as this backup's
     /// would have been.
     pub stored: bool,
     /// Whether the member's whole database was read.
@@ -111,12 +111,12 @@ pub struct RoundReport {
     pub shortfalls: Vec<Shortfall>,
     /// Verdicts on contested records, by revision.
     pub verdicts: Vec<((i64, i64), Verdict)>,
-    /// Objects that were missing while the round stored its records. Their content was stored
+    /// Objects that were missing while the backup stored its records. Their content was stored
     /// again.
     pub lost: Vec<ObjectId>,
 }
 
-impl RoundReport {
+impl BackupReport {
     /// Adds a shortfall that `status` shows as a warning.
     pub(crate) fn fall_short(&mut self, cause: Cause, text: Option<impl Into<String>>) {
         if let Some(shortfall) = text.map(|text| cause.because(text)) {
@@ -137,22 +137,22 @@ impl RoundReport {
 
 /// A snapshot in the vault that has not been read back yet.
 struct Stored {
-    report: RoundReport,
-    /// The first commit that this round made of it.
+    report: BackupReport,
+    /// The first commit that this backup made of it.
     first: Option<u64>,
     stop: Stop,
 }
 
-impl<'a> Round<'a> {
+impl<'a> Backup<'a> {
     pub(crate) fn new(
         context: &'a Context,
         link: &'a LogLink,
         checksums: &'a RefCell<Option<Arc<Checksums>>>,
         state: AgentState,
         now_ms: i64,
-    ) -> Round<'a> {
+    ) -> Backup<'a> {
         let (config, metrics) = (&*context.config, &context.metrics);
-        Round {
+        Backup {
             context,
             config,
             metrics,
@@ -175,7 +175,7 @@ impl<'a> Round<'a> {
                 .map(Duration::from_millis),
             whole_every: self.config.etcd.whole_reading,
             takes_over: self.takes_over,
-            last_round_failed: !self.state.last_error.is_empty(),
+            last_backup_failed: !self.state.last_error.is_empty(),
             has_damaged_member: self.state.failed_members.iter().any(|member| member.damaged),
             log: match self.link.role() {
                 _ if has_left_log => LogState::Left,
@@ -193,26 +193,26 @@ impl<'a> Round<'a> {
         damage::ids(&self.state.damaged)
     }
 
-    /// Runs the round.
+    /// Runs the backup.
     ///
     /// # Errors
-    /// See [`RoundError`].
+    /// See [`BackupError`].
     #[holdfast_vault::boxed(?Send)]
-    pub async fn run(&self, vault: &mut Vault) -> Result<RoundReport, RoundError> {
+    pub async fn run(&self, vault: &mut Vault) -> Result<BackupReport, BackupError> {
         match self.attempt(vault).await {
             // All that this member has said about the vault's history is void too.
-            Err(RoundError::Outvoted { .. }) => self.attempt(vault).await,
+            Err(BackupError::Outvoted { .. }) => self.attempt(vault).await,
             done => done,
         }
     }
 
     #[holdfast_vault::boxed(?Send)]
-    async fn attempt(&self, vault: &mut Vault) -> Result<RoundReport, RoundError> {
+    async fn attempt(&self, vault: &mut Vault) -> Result<BackupReport, BackupError> {
         self.timed("store", vault.refresh()).await?;
         self.forget_settled_refusal(vault);
         let known = vault.head().number;
         let incident = self.link.incident();
-        let lineage = vault.head().lineage.clone().unwrap_or_default().lineage_id;
+        let timeline = vault.head().timeline.clone().unwrap_or_default().timeline_id;
         let left_log = self.left_log(vault, incident.as_ref()).await;
         let left_log = self.admit(vault, Request::Read(left_log.as_deref()), None).await?.differs;
         let plan = self.plan(left_log.is_some(), incident.is_some());
@@ -229,7 +229,7 @@ impl<'a> Round<'a> {
         let stored = match self.store(vault, &taken, options(known)).await {
             // Another writer was faster, or an object is missing by now, so the logged changes no
             // longer fit.
-            Err(RoundError::Snapshot(error @ SnapshotError::Unfit { .. })) => {
+            Err(BackupError::Snapshot(error @ SnapshotError::Unfit { .. })) => {
                 tracing::info!(
                     %error,
                     "The changes no longer fit the vault; reading the whole database."
@@ -254,7 +254,7 @@ impl<'a> Round<'a> {
         if let Some(incident) = incident.filter(|open| open.revision <= report.entry.revision) {
             self.link.close(&incident);
             // Otherwise another agent has begun the new timeline, and has raised the alarm.
-            if incident.left_lineage.as_ref().is_none_or(|left| *left == lineage) {
+            if incident.left_timeline.as_ref().is_none_or(|left| *left == timeline) {
                 report.alarms.push(incident.alarm());
             }
         }
@@ -264,13 +264,13 @@ impl<'a> Round<'a> {
     /// Stores a snapshot that was taken before.
     ///
     /// # Errors
-    /// See [`RoundError`].
+    /// See [`BackupError`].
     #[holdfast_vault::boxed(?Send)]
     pub async fn run_with(
         &self,
         vault: &mut Vault,
         taken: &MemberSnapshot,
-    ) -> Result<RoundReport, RoundError> {
+    ) -> Result<BackupReport, BackupError> {
         let stored = self.store(vault, taken, self.options(0)).await?;
         self.read_back(vault, stored).await
     }
@@ -292,7 +292,7 @@ impl<'a> Round<'a> {
         &self,
         vault: &mut Vault,
         stored: Stored,
-    ) -> Result<RoundReport, RoundError> {
+    ) -> Result<BackupReport, BackupError> {
         if let Some(from) = self.state.unverified_from.or(stored.first) {
             let read = self.timed("verify", verify::verify(vault, from, &stored.stop)).await?;
             tracing::info!(

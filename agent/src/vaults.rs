@@ -24,6 +24,7 @@ use crate::env::{ConnectKms, Env};
 use holdfast_policies::document;
 use holdfast_vault::access::{AccessError, sha256};
 use holdfast_vault::chain::{ChainError, Witness};
+use holdfast_vault::fallback::{ListedFallback, begun_since, kms_away};
 use holdfast_vault::format::{ClusterId, ROOT_NAME};
 use holdfast_vault::hidden::{self, Hidden};
 use holdfast_vault::init::{VaultError, VaultOptions};
@@ -31,7 +32,6 @@ use holdfast_vault::keys::{
     EncryptionConfig, ProviderConfig, Providers, Recipient, RecoveryKey, RecoveryTextError,
     Sealing, read_encryption_config,
 };
-use holdfast_vault::relief::{ListedRelief, begun_since, key_service_away};
 use holdfast_vault::store::Address;
 use holdfast_vault::vault::Vault;
 use holdfast_vault::{Store, StoreError, StoreOptions};
@@ -120,10 +120,10 @@ impl OpenError {
         }
     }
 
-    /// The error of the key service, if that is the cause.
-    pub(crate) fn key_service(&self) -> Option<&AccessError> {
+    /// The error of the KMS, if that is the cause.
+    pub(crate) fn kms_error(&self) -> Option<&AccessError> {
         match self {
-            OpenError::Vault(error) => key_service_away(error),
+            OpenError::Vault(error) => kms_away(error),
             _ => None,
         }
     }
@@ -399,30 +399,30 @@ pub async fn open(
     Ok(vault)
 }
 
-/// Begins a relief chain, since the key service is away.
+/// Begins a fallback chain, since the KMS is away.
 ///
 /// # Errors
 /// See [`OpenError`].
-pub async fn begin_relief(
+pub async fn begin_fallback(
     config: &Config,
     env: &Env,
     witness: Option<&Witness>,
 ) -> Result<Vault, OpenError> {
     let place = VaultPlace::configured(&config.vault, env)?;
     let options = VaultOptions { witness: None, ..with_witness(place.options(), witness)? };
-    Ok(Vault::begin_relief(place.store(false)?, options).await?)
+    Ok(Vault::begin_fallback(place.store(false)?, options).await?)
 }
 
-/// The relief chains of the agent's cluster that were begun at `since_ms` or later; asks no key.
+/// The fallback chains of the agent's cluster that were begun at `since_ms` or later; asks no key.
 ///
 /// # Errors
 /// See [`OpenError`].
-pub(crate) async fn reliefs_since(
+pub(crate) async fn fallbacks_since(
     config: &Config,
     env: &Env,
     witness: Option<&Witness>,
     since_ms: i64,
-) -> Result<Vec<ListedRelief>, OpenError> {
+) -> Result<Vec<ListedFallback>, OpenError> {
     let place = VaultPlace::configured(&config.vault, env)?;
     let options = with_witness(place.options(), witness)?;
     Ok(begun_since(&place.store(false)?, options.cluster, since_ms).await?)

@@ -1,4 +1,4 @@
-//! Tests of the daemon: rounds by schedule, SIGTERM at different moments, the lock, the pages.
+//! Tests of the daemon: backups by schedule, SIGTERM at different moments, the lock, the pages.
 
 use crate::support::fake::{Fake, Fault};
 use crate::support::{Site, database, eventually, free_port, page, parts};
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_daemon_runs_a_round_serves_its_pages_and_stops_on_sigterm() {
+async fn the_daemon_runs_a_backup_serves_its_pages_and_stops_on_sigterm() {
     let site = Site::new().await;
     let (_, url) = Fake::start(database(), Fault::None).await;
     let address = free_port();
@@ -22,7 +22,7 @@ async fn the_daemon_runs_a_round_serves_its_pages_and_stops_on_sigterm() {
     let running = tokio::spawn(daemon(config.clone(), parts(), signals));
     let state = site.path("state");
     eventually("the first round", || {
-        AgentState::load(&state).is_ok_and(|state| state.last_round_ms > 0)
+        AgentState::load(&state).is_ok_and(|state| state.last_backup_ms > 0)
     })
     .await;
     let metrics = page(address, "/metrics").await;
@@ -45,7 +45,7 @@ async fn the_daemon_runs_a_round_serves_its_pages_and_stops_on_sigterm() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn agent_once_asks_a_running_agent_for_the_round() {
+async fn agent_once_asks_a_running_agent_for_the_backup() {
     let site = Site::new().await;
     let (_, url) = Fake::start(database(), Fault::None).await;
     let config = site.config(&url, "retention: {last: 9}\n");
@@ -53,16 +53,16 @@ async fn agent_once_asks_a_running_agent_for_the_round() {
     let running = tokio::spawn(daemon(config.clone(), parts(), signals));
     let state = site.path("state");
     let state_file = || AgentState::load(&state).unwrap_or_default();
-    eventually("the first round", || state_file().last_round_ms > 0).await;
-    let first = state_file().last_round_ms;
+    eventually("the first round", || state_file().last_backup_ms > 0).await;
+    let first = state_file().last_backup_ms;
 
     let (_second, signals) = mpsc::channel(1);
-    let RunEnd::Round(round) = once(config.clone(), parts(), signals).await.unwrap() else {
+    let RunEnd::Backup(backup) = once(config.clone(), parts(), signals).await.unwrap() else {
         panic!("the running agent does the round")
     };
-    assert!(round.stored && round.entry.revision > 0 && round.endpoint == url, "{round:?}");
-    assert!(round.alarms[0].text.contains("HashKV"), "the fake's hash differs: {round:?}");
-    eventually("its state", || state_file().last_round_ms > first).await;
+    assert!(backup.stored && backup.entry.revision > 0 && backup.endpoint == url, "{backup:?}");
+    assert!(backup.alarms[0].text.contains("HashKV"), "the fake's hash differs: {backup:?}");
+    eventually("its state", || state_file().last_backup_ms > first).await;
 
     let mut other = config.clone();
     other.vault.url = "s3://another/vault".to_owned();
@@ -98,7 +98,8 @@ async fn a_failed_prune_after_a_stored_snapshot_is_a_warning() {
     let _ = std::fs::remove_file(&hint);
     std::fs::create_dir_all(hint.join("in the way")).unwrap();
     let (_terminate, signals) = mpsc::channel(1);
-    let RunEnd::Round(report) = once(site.config(&url, ""), parts(), signals).await.unwrap() else {
+    let RunEnd::Backup(report) = once(site.config(&url, ""), parts(), signals).await.unwrap()
+    else {
         panic!("one round was asked for")
     };
     assert!(report.stored);
@@ -152,13 +153,13 @@ async fn the_agents_status_is_written_into_the_vault() {
     once(site.config(&url, ""), parts(), signals).await.unwrap();
     let status = site.open().await.read_status().await.known().cloned().unwrap();
     assert_eq!((status.next_run_ms, status.problems.len()), (0, 0), "{status:?}");
-    assert!(status.last_round.as_ref().unwrap().completed, "{status:?}");
+    assert!(status.last_backup.as_ref().unwrap().completed, "{status:?}");
 
-    // The daemon also writes its schedule. Its round finds a wrong hash.
+    // The daemon also writes its schedule. Its backup finds a wrong hash.
     fake.has_hash.store(true, Ordering::SeqCst);
     let state = site.path("state");
     let mut old = AgentState::load(&state).unwrap();
-    (old.last_round_ms, old.last_whole_ms) = (1, 1);
+    (old.last_backup_ms, old.last_whole_ms) = (1, 1);
     old.save(&state).unwrap();
     let (terminate, signals) = mpsc::channel(1);
     let running = tokio::spawn(daemon(site.config(&url, ""), parts(), signals));
@@ -166,7 +167,7 @@ async fn the_agents_status_is_written_into_the_vault() {
     let end = Instant::now() + Duration::from_secs(90);
     let (status, since_ms) = loop {
         let status = vault.read_status().await.known().cloned().unwrap();
-        // While a slow round runs, the status already has a problem: the last one is too old.
+        // While a slow backup runs, the status already has a problem: the last one is too old.
         let wrong_hash = status.problems.iter().find(|problem| problem.text.contains("HashKV"));
         if let Some(since_ms) = wrong_hash.map(|problem| problem.since_ms) {
             break (status, since_ms);
@@ -185,7 +186,7 @@ async fn the_agents_status_is_written_into_the_vault() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sigterm_stops_a_stalled_round_after_the_grace_period() {
+async fn sigterm_stops_a_stalled_backup_after_the_grace_period() {
     let site = Site::new().await;
     let (fake, url) = Fake::start(database(), Fault::Stall).await;
     let mut config = site.config(&url, "shutdownGrace: 1s\n");
@@ -201,7 +202,7 @@ async fn sigterm_stops_a_stalled_round_after_the_grace_period() {
     assert_eq!(site.open().await.snapshots().len(), 0);
     let state = AgentState::load(&site.path("state")).unwrap();
     assert_eq!(
-        (state.last_round_ms, state.failures),
+        (state.last_backup_ms, state.failures),
         (0, 0),
         "a stopped round does not count as a failure"
     );
@@ -230,10 +231,10 @@ async fn an_unreachable_store_is_tried_again_and_shown_in_the_metrics() {
     assert_eq!(site.open().await.snapshots().len(), 1);
 }
 
-/// Without this order, a reader that waits for the count of rounds can see the alarms and the
-/// health of the round before.
+/// Without this order, a reader that waits for the count of backups can see the alarms and the
+/// health of the backup before.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_round_is_counted_after_its_results_are_published() {
+async fn a_backup_is_counted_after_its_results_are_published() {
     let site = Site::new().await;
     let (_, url) = Fake::start(database(), Fault::None).await;
     std::fs::create_dir(site.path("state")).unwrap();
@@ -250,7 +251,7 @@ async fn a_round_is_counted_after_its_results_are_published() {
         (metrics.snapshots.get(), shared.lock().state.problems.alarms().count())
     });
     assert_eq!(
-        Worker::new(context, parts().drill, Arc::default()).run(Job::Round).await.error,
+        Worker::new(context, parts().drill, Arc::default()).run(Job::Backup).await.error,
         None
     );
     assert_eq!(watching.join().unwrap(), (1, 1));

@@ -48,7 +48,7 @@ async fn backed_up(seed: u64) -> BTreeSet<String> {
     let place = VaultPlace::configured(&config.vault, &env).unwrap();
     Vault::init(store.clone(), place.options()).await.unwrap();
     let context = Context::new(config, env, AgentState::default());
-    let done = Worker::new(context, parts().drill, Arc::default()).run(Job::Round).await;
+    let done = Worker::new(context, parts().drill, Arc::default()).run(Job::Backup).await;
     assert_eq!(done.report.map(|report| report.entry.taken_ms), Some(NOW_MS), "{:?}", done.error);
     assert!(site.open().await.snapshots().is_empty(), "the configured folder is not used");
     store.list_all("c", 1000).await.unwrap().into_iter().map(|object| object.name).collect()

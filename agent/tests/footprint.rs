@@ -65,7 +65,7 @@ async fn a_first_backup_takes_less_memory_than_its_store_has_bytes() {
     let outcome = once(site.config(&etcd.endpoint, ""), parts(), signals).await;
     DONE.store(true, Ordering::Relaxed);
     let peak = watching.join().unwrap();
-    let RunEnd::Round(report) = outcome.unwrap() else { panic!("a round was asked for") };
+    let RunEnd::Backup(report) = outcome.unwrap() else { panic!("a round was asked for") };
     assert!(report.entry.uploaded_bytes > 100 << 20, "{report:?}");
     let taken = peak.saturating_sub(before);
     assert!(taken <= MOST_BYTES, "{taken} bytes above the {before} before");

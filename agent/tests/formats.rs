@@ -42,7 +42,7 @@ impl Hooked {
     async fn report(&self, problems: &[(Kind, &str)]) -> Vec<Call> {
         let problem =
             |(kind, text): &(Kind, &str)| Problem { kind: *kind, text: text.to_string(), agent: 0 };
-        let state = AgentState { last_round_ms: 1, ..AgentState::default() };
+        let state = AgentState { last_backup_ms: 1, ..AgentState::default() };
         let status = HookStatus::of(&state, problems.iter().map(problem).collect(), &self.config);
         let before = self.receiver.calls().len();
         hooks::notify_once(&self.config, &self.shared, &status).await;

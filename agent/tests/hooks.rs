@@ -83,7 +83,7 @@ async fn a_webhook_gets_each_change_once_also_over_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_command_gets_a_recovery_and_a_hanging_hook_delays_no_round() {
+async fn a_command_gets_a_recovery_and_a_hanging_hook_delays_no_backup() {
     if holdfast_peers::passed_in_child(&[
         "AWS_SECRET_ACCESS_KEY=s3cr3t",
         "AZURE_STORAGE_KEY=s3cr3t",

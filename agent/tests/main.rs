@@ -4,11 +4,11 @@
 
 mod daemon;
 mod env;
+mod fallback;
 mod footprint;
 mod formats;
 mod hooks;
 mod memory;
-mod relief;
 mod same;
 mod sim;
 mod streams;

@@ -113,12 +113,12 @@ async fn a_failed_drill_is_remembered_until_one_passes() {
     let (_, url) = Fake::start(database(), Fault::None).await;
     std::fs::create_dir(site.path("state")).unwrap();
     let (mut first, shared) = worker(&site, &url, drill.clone());
-    for job in [Job::Round, Job::Drill] {
+    for job in [Job::Backup, Job::Drill] {
         first.run(job).await;
     }
     let now = Timestamp::now();
     let mut history = shared.lock().state.run_history();
-    (history.last_round, history.last_drill) = (Some(now), Some(now));
+    (history.last_backup, history.last_drill) = (Some(now), Some(now));
     shared.lock().state.set_run_history(&history);
     shared.lock().save(&site.path("state")).unwrap();
 
@@ -152,7 +152,7 @@ async fn a_failed_drill_is_remembered_until_one_passes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_alarm_of_a_round_is_on_disk_before_the_next_job_begins() {
+async fn the_alarm_of_a_backup_is_on_disk_before_the_next_job_begins() {
     // The fake member's hash differs, which is an alarm.
     let (site, (_, url)) = (Site::new().await, Fake::start(database(), Fault::None).await);
     let ((terminate, signals), (sender, mut seen)) = (mpsc::channel(1), mpsc::channel(1));
@@ -162,7 +162,7 @@ async fn the_alarm_of_a_round_is_on_disk_before_the_next_job_begins() {
     terminate.send(()).await.unwrap();
     running.await.unwrap().unwrap();
     assert!(
-        during.problems.alarms().count() > 0 && during.run_history().last_round.is_some(),
+        during.problems.alarms().count() > 0 && during.run_history().last_backup.is_some(),
         "{during:?}"
     );
 }
@@ -261,10 +261,10 @@ async fn a_failed_drill_is_forgotten_when_no_drill_is_configured() {
     }
 }
 
-/// Without this, killing the round that has taken the note would lose it, and later snapshots would
-/// keep using the damaged object.
+/// Without this, killing the backup that has taken the note would lose it, and later snapshots
+/// would keep using the damaged object.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_findings_of_a_check_survive_a_stopped_round() {
+async fn the_findings_of_a_check_survive_a_stopped_backup() {
     let site = Site::new().await;
     let (fake, url) = Fake::start(database(), Fault::Stall).await;
     let found = DamagedObject::new(
@@ -283,12 +283,12 @@ async fn the_findings_of_a_check_survive_a_stopped_round() {
         // The state is on disk at this moment, so it would also survive SIGKILL.
         let state = AgentState::load(&site.path("state")).unwrap();
         assert_eq!(state.damaged, std::slice::from_ref(&found));
-        assert_eq!((state.last_round_ms, state.failures), (0, 0), "nothing else was remembered");
+        assert_eq!((state.last_backup_ms, state.failures), (0, 0), "nothing else was remembered");
         terminate.send(()).await.unwrap();
     };
     let (left, ()) = tokio::join!(once(config, parts(), signals), watched);
     let left = left.unwrap_err();
-    assert!(matches!(left, AgentError::Interrupted(Job::Round)), "{left}");
+    assert!(matches!(left, AgentError::Interrupted(Job::Backup)), "{left}");
     assert_eq!(AgentState::load(&site.path("state")).unwrap().damaged, [found]);
     let files = crate::support::files(&site.path("state"));
     assert!(!files.iter().any(|path| path.to_string_lossy().contains("damaged")), "{files:?}");

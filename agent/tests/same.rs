@@ -1,19 +1,19 @@
-//! Tests of a round in which the member has the same records as in the round before.
+//! Tests of a backup in which the member has the same records as in the backup before.
 
 use crate::support::fake::{Fake, Fault};
 use crate::support::{Site, database, parts};
 use holdfast_agent::daemon::run::{RunEnd, once};
-use holdfast_agent::snapshot::RoundReport;
+use holdfast_agent::snapshot::BackupReport;
 use holdfast_bolt::Db;
 use holdfast_vault::proto::Facts;
 use holdfast_vault::snapshot::ReadOptions;
 
 use tokio::sync::mpsc;
 
-async fn round(site: &Site, url: &str) -> RoundReport {
+async fn backup(site: &Site, url: &str) -> BackupReport {
     let (_terminate, signals) = mpsc::channel(1);
     match once(site.config(url, ""), parts(), signals).await.unwrap() {
-        RunEnd::Round(report) => *report,
+        RunEnd::Backup(report) => *report,
         RunEnd::Stopped => panic!("one round was asked for"),
     }
 }
@@ -58,11 +58,11 @@ fn with_another_record() -> Vec<u8> {
 async fn unchanged_records_give_the_same_snapshot() {
     let site = Site::new().await;
     let (_, url) = Fake::start(database(), Fault::None).await;
-    let first = round(&site, &url).await;
+    let first = backup(&site, &url).await;
     assert_eq!((first.stored, first.whole), (true, true));
     let before = content(&site, first.entry.number).await;
     assert!(before.1.len() > 100, "{} records", before.1.len());
-    let next = round(&site, &url).await;
+    let next = backup(&site, &url).await;
     assert!(next.stored && next.entry.number > first.entry.number);
     assert_eq!(next.hash_equal, first.hash_equal);
     assert_eq!(before, content(&site, next.entry.number).await);
@@ -72,9 +72,9 @@ async fn unchanged_records_give_the_same_snapshot() {
 async fn a_changed_byte_at_the_same_revision_is_found() {
     let site = Site::new().await;
     let (_, url) = Fake::start(database(), Fault::None).await;
-    let first = round(&site, &url).await;
+    let first = backup(&site, &url).await;
     let (_, url) = Fake::start(with_another_record(), Fault::None).await;
-    let second = round(&site, &url).await;
+    let second = backup(&site, &url).await;
     assert!(second.stored);
     assert_eq!(second.entry.revision, first.entry.revision);
     let is_reported = second

@@ -1,5 +1,5 @@
-//! Tests of whole rounds against a member whose stream fails: nothing is stored, and each fault has
-//! its own error.
+//! Tests of whole backups against a member whose stream fails: nothing is stored, and each fault
+//! has its own error.
 
 use crate::support::fake::{Fake, Fault};
 use crate::support::{Site, database, parts};
@@ -34,7 +34,7 @@ async fn no_faulty_snapshot_stream_is_stored() {
         assert_eq!((vault.snapshots().len(), vault.head().number), (0, 1), "{fault:?}");
     }
     let state = AgentState::load(&site.path("state")).unwrap();
-    assert_eq!((state.failures, state.last_round_ms), (6, 0));
+    assert_eq!((state.failures, state.last_backup_ms), (6, 0));
     assert!(state.last_error.contains("not whole pages"));
 }
 

@@ -1,4 +1,4 @@
-//! Tests that a later round, also of another process, verifies what was stored and not read back.
+//! Tests that a later backup, also of another process, verifies what was stored and not read back.
 
 use crate::support::fake::{Fake, Fault};
 use crate::support::{Site, database, eventually, files, parts};
@@ -13,14 +13,14 @@ fn state(site: &Site) -> AgentState {
     AgentState::load(&site.path("state")).unwrap()
 }
 
-/// One round of a process of its own.
-async fn round(site: &Site, url: &str) -> Result<(), AgentError> {
+/// One backup of a process of its own.
+async fn backup(site: &Site, url: &str) -> Result<(), AgentError> {
     let (_terminate, signals) = mpsc::channel(1);
     once(site.config(url, ""), parts(), signals).await.map(|_| ())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_round_records_the_unverified_commit_before_it_stores_anything() {
+async fn a_backup_records_the_unverified_commit_before_it_stores_anything() {
     let site = Site::new().await;
     let next = site.open().await.head().number + 1;
     let (fake, url) = Fake::start(database(), Fault::Stall).await;
@@ -35,16 +35,16 @@ async fn a_round_records_the_unverified_commit_before_it_stores_anything() {
     };
     let (left, ()) = tokio::join!(running, watching);
     let left = left.unwrap_err();
-    assert!(matches!(left, AgentError::Interrupted(Job::Round)), "{left}");
+    assert!(matches!(left, AgentError::Interrupted(Job::Backup)), "{left}");
     assert_eq!(state(&site).unverified_from, Some(next));
 }
 
-/// Without the recorded commit, the next round would read back only its own objects.
+/// Without the recorded commit, the next backup would read back only its own objects.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_next_round_verifies_what_an_earlier_one_did_not() {
+async fn the_next_backup_verifies_what_an_earlier_one_did_not() {
     let site = Site::new().await;
     let (_, url) = Fake::start(database(), Fault::None).await;
-    round(&site, &url).await.unwrap();
+    backup(&site, &url).await.unwrap();
     let first = state(&site);
     assert_eq!(first.unverified_from, None);
     let number = first.snapshot.as_ref().unwrap().number;
@@ -60,7 +60,7 @@ async fn the_next_round_verifies_what_an_earlier_one_did_not() {
     bytes[middle] ^= 1;
     std::fs::write(segment, bytes).unwrap();
 
-    let error = round(&site, &url).await.unwrap_err().to_string();
+    let error = backup(&site, &url).await.unwrap_err().to_string();
     assert!(error.contains("other bytes in the store"), "{error}");
     let after = state(&site);
     assert_eq!(after.damaged.len(), 1, "{after:?}");
@@ -70,8 +70,8 @@ async fn the_next_round_verifies_what_an_earlier_one_did_not() {
         "the damaged snapshot is recorded, later ones are still unverified"
     );
 
-    // The next round stores the content again and verifies it.
-    round(&site, &url).await.unwrap();
+    // The next backup stores the content again and verifies it.
+    backup(&site, &url).await.unwrap();
     let after = state(&site);
     assert_eq!(after.unverified_from, None, "{after:?}");
     assert!(after.damaged.iter().all(|one| one.repaired), "{after:?}");

@@ -1,10 +1,10 @@
-//! Tests of whole rounds against upstream's etcd into a local vault.
+//! Tests of whole backups against upstream's etcd into a local vault.
 
 use crate::support::{Etcd, Site, parts};
 use holdfast_agent::daemon::run::{AgentError, RunEnd, daemon, once};
 use holdfast_agent::etcd::survey::survey;
 use holdfast_agent::report::state::AgentState;
-use holdfast_agent::snapshot::RoundReport;
+use holdfast_agent::snapshot::BackupReport;
 use holdfast_agent::vaults::damage;
 use holdfast_api::etcdserverpb::alarm_request::AlarmAction;
 use holdfast_api::etcdserverpb::{AlarmRequest, AlarmType};
@@ -12,10 +12,10 @@ use holdfast_peers::{any_etcd, program};
 use holdfast_vault::snapshot::ReadOptions;
 use tokio::sync::mpsc;
 
-async fn round(site: &Site, etcd: &Etcd) -> RoundReport {
+async fn backup(site: &Site, etcd: &Etcd) -> BackupReport {
     let (_terminate, signals) = mpsc::channel(1);
     match once(site.config(&etcd.endpoint, ""), parts(), signals).await.unwrap() {
-        RunEnd::Round(report) => *report,
+        RunEnd::Backup(report) => *report,
         RunEnd::Stopped => panic!("one round was asked for"),
     }
 }
@@ -33,7 +33,7 @@ async fn live_records(site: &Site, number: u64) -> u64 {
     verified.record_count
 }
 
-async fn two_rounds(version: &str) {
+async fn two_backups(version: &str) {
     let (site, etcd) = (Site::new().await, Etcd::start(version).await);
     for number in 0..300 {
         etcd.put(&format!("/registry/configmaps/ns/c{number}"), &[b'x'; 900]).await;
@@ -41,7 +41,7 @@ async fn two_rounds(version: &str) {
     etcd.delete("/registry/configmaps/ns/c7").await;
     let revision = etcd.put("/registry/secrets/ns/s", b"k8s:enc:secretbox:v1:k2:....").await;
     etcd.compact(revision - 1).await;
-    let first = round(&site, &etcd).await;
+    let first = backup(&site, &etcd).await;
     assert_eq!((first.stored, first.hash_equal), (true, Some(true)));
     assert_eq!(first.entry.revision, revision);
     assert!(first.alarms.is_empty(), "{:?}", first.alarms);
@@ -50,7 +50,7 @@ async fn two_rounds(version: &str) {
     for number in 0..10 {
         etcd.put(&format!("/registry/configmaps/ns/c{number}"), &[b'y'; 900]).await;
     }
-    let second = round(&site, &etcd).await;
+    let second = backup(&site, &etcd).await;
     assert_eq!((second.stored, second.hash_equal), (true, Some(true)));
     assert!(second.entry.number > first.entry.number && second.alarms.is_empty());
     assert_eq!(live_records(&site, second.entry.number).await, 301 + 10);
@@ -64,20 +64,20 @@ async fn two_rounds(version: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs upstream's etcd"]
-async fn two_rounds_against_etcd_3_5() {
-    two_rounds("3.5").await;
+async fn two_backups_against_etcd_3_5() {
+    two_backups("3.5").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs upstream's etcd"]
-async fn two_rounds_against_etcd_3_6() {
-    two_rounds("3.6").await;
+async fn two_backups_against_etcd_3_6() {
+    two_backups("3.6").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs upstream's etcd"]
-async fn two_rounds_against_etcd_3_7() {
-    two_rounds("3.7").await;
+async fn two_backups_against_etcd_3_7() {
+    two_backups("3.7").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -106,7 +106,7 @@ async fn another_cluster_is_refused() {
     for number in 0..40 {
         one.put(&format!("one/{number}"), b"1").await;
     }
-    round(&site, &one).await;
+    backup(&site, &one).await;
     let other = Etcd::start(any_etcd()).await;
     for number in 0..60 {
         other.put(&format!("other/{number}"), b"2").await;
@@ -117,7 +117,7 @@ async fn another_cluster_is_refused() {
     assert_eq!(site.open().await.snapshots().len(), 1);
 }
 
-/// Runs a round of two agents at the same time.
+/// Runs a backup of two agents at the same time.
 async fn both(site: &Site, etcd: &Etcd) -> [Result<RunEnd, AgentError>; 2] {
     let agent = |name: &str| {
         let mut config = site.config(&etcd.endpoint, "prune: {enabled: false}\n");
@@ -139,7 +139,7 @@ async fn two_agents_at_the_same_time_lose_nothing() {
     }
     let mut seen = Vec::new();
     for outcome in both(&site, &etcd).await {
-        let RunEnd::Round(report) = outcome.unwrap() else { panic!("a round was asked for") };
+        let RunEnd::Backup(report) = outcome.unwrap() else { panic!("a round was asked for") };
         assert_eq!(live_records(&site, report.entry.number).await, 50);
         seen.push((report.entry.number, report.stored));
     }
@@ -149,7 +149,7 @@ async fn two_agents_at_the_same_time_lose_nothing() {
 /// Both agents read a stream while a client writes, so the one that commits last often has the
 /// older stream.
 #[tokio::test(flavor = "multi_thread")]
-async fn two_agents_during_writes_begin_no_new_lineage() {
+async fn two_agents_during_writes_begin_no_new_timeline() {
     let (site, etcd) = (Site::new().await, Etcd::start(any_etcd()).await);
     for number in 0..50 {
         etcd.put(&format!("k/{number}"), &[b'x'; 500]).await;
@@ -164,7 +164,7 @@ async fn two_agents_during_writes_begin_no_new_lineage() {
         for _ in 0..3 {
             for outcome in both(&site, &etcd).await {
                 match outcome {
-                    Ok(RunEnd::Round(report)) => assert!(report.alarms.is_empty(), "{report:?}"),
+                    Ok(RunEnd::Backup(report)) => assert!(report.alarms.is_empty(), "{report:?}"),
                     Ok(RunEnd::Stopped) => panic!("a round was asked for"),
                     Err(error) => {
                         assert!(error.to_string().contains("behind the vault"), "{error}");
@@ -176,30 +176,30 @@ async fn two_agents_during_writes_begin_no_new_lineage() {
     };
     tokio::join!(writes, rounds);
     let vault = site.open().await;
-    let lineages: std::collections::BTreeSet<_> =
-        vault.snapshots().into_iter().map(|entry| entry.lineage_id).collect();
-    assert_eq!(lineages.len(), 1);
+    let timelines: std::collections::BTreeSet<_> =
+        vault.snapshots().into_iter().map(|entry| entry.timeline_id).collect();
+    assert_eq!(timelines.len(), 1);
     let newest = vault.snapshots().last().unwrap().number;
     assert!(live_records(&site, newest).await > 50);
 }
 
-/// A byte changes in an old segment. `vault check` finds it, and the next round stores the content
+/// A byte changes in an old segment. `vault check` finds it, and the next backup stores the content
 /// again. Without that, every later snapshot would use the damaged segment.
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_found_by_a_check_is_repaired_by_the_next_round() {
+async fn damage_found_by_a_check_is_repaired_by_the_next_backup() {
     let (site, etcd) = (Site::new().await, Etcd::start(any_etcd()).await);
     for number in 0..50 {
         etcd.put(&format!("k/{number}"), &[b'x'; 500]).await;
     }
-    let round = async || {
+    let backup = async || {
         let (_terminate, signals) = mpsc::channel(1);
         let config = site.config(&etcd.endpoint, "prune: {enabled: false}\n");
         match once(config, parts(), signals).await.unwrap() {
-            RunEnd::Round(report) => *report,
+            RunEnd::Backup(report) => *report,
             RunEnd::Stopped => panic!("one round was asked for"),
         }
     };
-    let first = round().await;
+    let first = backup().await;
     let files = crate::support::files(&site.path("vault"));
     let segment = files.iter().find(|file| file.to_string_lossy().contains("/seg/")).unwrap();
     let sound = std::fs::read(segment).unwrap();
@@ -214,12 +214,12 @@ async fn damage_found_by_a_check_is_repaired_by_the_next_round() {
     assert_eq!(damage::unrepaired_messages(&found).len(), 1);
     holdfast_agent::report::notes::leave_note(&site.path("state"), &found).unwrap();
     etcd.put("k/50", b"later").await;
-    let second = round().await;
+    let second = backup().await;
     assert!(second.alarms.iter().any(|alarm| alarm.text.contains(&id)), "{:?}", second.alarms);
     assert_eq!(live_records(&site, second.entry.number).await, 51);
     let known = AgentState::load(&site.path("state")).unwrap().damaged;
     assert!(known[0].id == id && damage::unrepaired_messages(&known).is_empty(), "{known:?}");
-    let third = round().await;
+    let third = backup().await;
     assert!(third.alarms.is_empty(), "{:?}", third.alarms);
 
     // The first snapshot does not count in a retention rule, unless the object comes back.

@@ -108,11 +108,11 @@ impl Backups {
         (selected.revision(entry.revision), logged_ms.max(entry.taken_ms))
     }
 
-    /// Its lineage and its newest revision.
+    /// Its timeline and its newest revision.
     pub(crate) fn position(&self) -> (String, i64) {
-        let lineage = self.vault.head().lineage.clone().unwrap_or_default().lineage_id;
+        let timeline = self.vault.head().timeline.clone().unwrap_or_default().timeline_id;
         (
-            hex(&lineage),
+            hex(&timeline),
             self.newest.as_ref().map_or(0, |newest| self.point(newest.selected.peek()).0),
         )
     }
@@ -155,12 +155,12 @@ impl Backups {
             anyhow::Ok(chain.check_head().await?)
         };
         let unwritable = checked.await.err().as_ref().map(describe);
-        let ((lineage, revision), claim) = (self.position(), self.vault.head().claim.as_ref());
+        let ((timeline, revision), claim) = (self.position(), self.vault.head().claim.as_ref());
         let members = claim.into_iter().flat_map(|claim| &claim.members);
         let members = members
             .filter_map(|member| Some((member.name.clone(), member.peer_urls.first()?.clone())));
         Ok(VaultState {
-            lineage,
+            timeline,
             revision,
             raft_index: self.raft_index(),
             has_data: self.has_data(),
@@ -260,7 +260,7 @@ impl Backups {
     }
 
     /// Stores the database of a stopped member with these cluster and member ids, and reads it
-    /// back. Nothing is committed if the vault has got another lineage since it was opened.
+    /// back. Nothing is committed if the vault has got another timeline since it was opened.
     pub(crate) async fn store(
         &mut self,
         settings: &Settings,
@@ -275,7 +275,8 @@ impl Backups {
         };
         let source = source_of_member(database, &settings.agent.vault, complete).await?;
         options.segment.zstd_level = settings.agent.vault.compression_level;
-        options.if_lineage = self.vault.head().lineage.clone().map(|lineage| lineage.lineage_id);
+        options.if_timeline =
+            self.vault.head().timeline.clone().map(|timeline| timeline.timeline_id);
         match self.vault.snapshot(source, &options).await? {
             Outcome::Committed(summary) => {
                 verify(&mut self.vault, summary.number, &Stop::default()).await?;

@@ -219,7 +219,7 @@ async fn recover(
     let number = earlier.map_or(0, |order| order.number + 1);
     let order = Some(Order { number, source, lost, accepts_partial });
     let promise =
-        Promise { lineage: vault.unwrap_or_default().lineage, nonce: getrandom::u64()?, order };
+        Promise { timeline: vault.unwrap_or_default().timeline, nonce: getrandom::u64()?, order };
     let record = view.own.retired(Some(promise));
     (view.own.record.promise, view.own.server) = (record.promise.clone(), Server::Stopped);
     if let Step::Ask(question) = decide(&view) {

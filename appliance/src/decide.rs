@@ -61,7 +61,7 @@ pub(crate) enum Step {
     Remove(u64),
     /// Adds a learner, or continues the one that it has.
     Join(Box<Joining>),
-    /// Retires the data, and consents to an attempt that replaces this lineage.
+    /// Retires the data, and consents to an attempt that replaces this timeline.
     Promise(String),
     /// Compares the data with the vault.
     Compare,
@@ -94,7 +94,7 @@ pub(crate) struct Seeding {
     pub(crate) is_stranger: bool,
     /// Whether the survivor's entries after its last recorded commit are applied.
     pub(crate) keeps_unconfirmed: bool,
-    /// The vault's lineage and revision on which the choice rests.
+    /// The vault's timeline and revision on which the choice rests.
     pub(crate) vault: (String, i64),
     /// The highest revision that any member has.
     pub(crate) highest_revision: i64,

@@ -11,7 +11,7 @@
 //! 1. All answer and the quorum is lost, so each promises never to start its data again.
 //! 2. Each compares its data with the vault. From the results all choose the same seed.
 //! 3. The seed builds a new cluster, and commits its first snapshot together with its claim. That
-//!    succeeds only if the vault still has the lineage that the promises name.
+//!    succeeds only if the vault still has the timeline that the promises name.
 //! 4. The seed starts, and the others join it.
 //!
 //! No step is resumed after a crash. Before the commit nothing has changed, and after it the vault

@@ -314,9 +314,9 @@ impl Member {
                 let (cluster_id, member_id) = (joining.cluster_id, learner.id);
                 self.start(Data { cluster_id, member_id, ..Data::default() }, Some(learner)).await;
             }
-            Step::Promise(lineage) => {
+            Step::Promise(timeline) => {
                 let promise =
-                    Promise { lineage: lineage.clone(), nonce: getrandom::u64()?, order: None };
+                    Promise { timeline: timeline.clone(), nonce: getrandom::u64()?, order: None };
                 context.save(view.own.retired(Some(promise)))?;
                 status.announce(Phase::Recovering, "agrees to a new cluster");
             }
@@ -374,7 +374,7 @@ impl Member {
             return Err(error);
         }
         tracing::warn!(error = describe(&error), "Cannot compare its data with the vault.");
-        let skipped = view.vault().map(|vault| (vault.lineage.clone(), -1));
+        let skipped = view.vault().map(|vault| (vault.timeline.clone(), -1));
         self.context.status.update(|current| current.state.compared_with = skipped);
         Ok(())
     }

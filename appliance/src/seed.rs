@@ -85,7 +85,7 @@ pub(crate) async fn seed(
     let is_read = seeding.source == Source::Vault && !seeding.is_chosen;
     let damaged = if is_read { BTreeSet::new() } else { damaged_objects(&backups.vault).await? };
     let options = SnapshotOptions {
-        new_lineage: Some(text.clone()),
+        new_timeline: Some(text.clone()),
         is_confirmed: true,
         claim: Some(Claim { lost_cluster_ids, ..claim(own, cluster_id, &seeding.replaced_ids) }),
         damaged,

@@ -63,8 +63,9 @@ pub(crate) struct Start {
 /// A member's consent to one attempt at a new cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Promise {
-    /// The vault's lineage that the attempt replaces.
-    pub(crate) lineage: String,
+    /// The vault's timeline that the attempt replaces.
+    #[serde(rename = "lineage")]
+    pub(crate) timeline: String,
     /// Random. If two surveys show the same one, the promise has held between them.
     pub(crate) nonce: u64,
     /// What a person has said on this member. It ends with the attempt.
@@ -128,7 +129,7 @@ pub(crate) struct MemberState {
     /// Whether it is having its learner promoted.
     pub(crate) is_joining: bool,
     pub(crate) disk: Disk,
-    /// The vault's lineage and revision with which `disk` was compared.
+    /// The vault's timeline and revision with which `disk` was compared.
     pub(crate) compared_with: Option<(String, i64)>,
     /// Whether it has served at its last survey.
     pub(crate) is_ready: bool,

@@ -8,8 +8,8 @@ use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_vault::Store;
 use holdfast_vault::chain::names::{CLUSTERS, Names};
+use holdfast_vault::fallback::fallbacks;
 use holdfast_vault::format::{ClusterId, ROOT_NAME};
-use holdfast_vault::relief::reliefs;
 use holdfast_vault::store::Address;
 
 use crate::monitor::within;
@@ -104,8 +104,8 @@ async fn look(root: &Store, address: &Address) -> anyhow::Result<Folder> {
     ensure!(clusters.len() <= MAX_FOLDERS, "this vault has more than {MAX_FOLDERS} clusters");
     folders.retain(|name| !VAULT_FOLDERS.contains(&name.as_str()));
     if clusters.len() > 1 {
-        let reliefs = reliefs(&store).await?;
-        clusters.retain(|cluster| reliefs.iter().all(|relief| relief.cluster != *cluster));
+        let fallbacks = fallbacks(&store).await?;
+        clusters.retain(|cluster| fallbacks.iter().all(|fallback| fallback.cluster != *cluster));
         clusters = with_objects(&store, clusters).await?;
     }
     Ok(Folder { store, clusters: Some(clusters), folders })

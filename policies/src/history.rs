@@ -150,13 +150,13 @@ pub struct Doubts {
 /// What a backup does with a relation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Admission {
-    /// It continues the lineage.
+    /// It continues the timeline.
     Continue,
     /// It does so too, but keeps the base and raises an alarm.
     Suspect,
     /// The refusal stays, for this reason.
     Refuse(String),
-    /// The source needs a new lineage for this reason, which only a fork gets.
+    /// The source needs a new timeline for this reason, which only a fork gets.
     Differs(String),
 }
 

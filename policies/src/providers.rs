@@ -16,7 +16,7 @@ pub struct Key<'a, K, M> {
     /// The name of the local key or the plugin; empty for providers without one.
     pub name: &'a str,
     /// Identifies the key. In a configured key, `None` matches every wrap with this name, as for a
-    /// key service.
+    /// KMS.
     pub mark: Option<M>,
 }
 

@@ -3,7 +3,7 @@
 //! - Snapshots are ordered by number, never by time. Each rule keeps the newest snapshot, by
 //!   number, of each of its newest periods.
 //! - Never forgotten: the newest snapshot, the newest restorable one, the newest of those with the
-//!   highest proven level, and pinned ones. The newest snapshot of each older lineage is also kept
+//!   highest proven level, and pinned ones. The newest snapshot of each older timeline is also kept
 //!   for a while.
 //! - A snapshot that is not restorable does not count for any rule. It is kept as long as it would
 //!   be if it were whole, so known damage never makes a policy forget more. If no snapshot is
@@ -41,8 +41,8 @@ pub struct SnapshotFact {
     pub revision: i64,
     /// The highest proven level, L0 to L7, if any.
     pub proven_level: Option<u8>,
-    /// Its lineage; empty if unknown.
-    pub lineage: Vec<u8>,
+    /// Its timeline; empty if unknown.
+    pub timeline: Vec<u8>,
     /// Whether it can be restored: no missing or damaged part is known.
     pub restorable: bool,
     /// The operator's pin, if there is one.
@@ -121,7 +121,7 @@ impl<'a> Evaluation<'a> {
         let mut evaluation = Evaluation::new(ordered, policy, clocks);
         evaluation.protect(clocks);
         evaluation.pins();
-        evaluation.older_lineages();
+        evaluation.older_timelines();
         evaluation.rules(zone);
         evaluation
     }
@@ -205,16 +205,16 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// Keeps the newest restorable snapshot of each older lineage for a while.
-    fn older_lineages(&mut self) {
+    /// Keeps the newest restorable snapshot of each older timeline for a while.
+    fn older_timelines(&mut self) {
         let kept = self.policy.lineages;
         let mut seen: BTreeSet<&[u8]> = BTreeSet::new();
-        seen.extend(self.ordered.last().map(|newest| &newest.lineage[..]));
+        seen.extend(self.ordered.last().map(|newest| &newest.timeline[..]));
         for at in (0..self.ordered.len()).rev() {
             let fact = self.ordered[at];
             let age_ms = self.now_ms.saturating_sub(fact.time_ms);
-            if fact.restorable && seen.insert(&fact.lineage) && age_ms < millis(kept) {
-                self.keep(at, KeepReason::OlderLineage { age_ms, kept });
+            if fact.restorable && seen.insert(&fact.timeline) && age_ms < millis(kept) {
+                self.keep(at, KeepReason::OlderTimeline { age_ms, kept });
             }
         }
     }

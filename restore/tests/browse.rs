@@ -305,7 +305,7 @@ async fn snapshots_without_a_common_key_match_the_model() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn diff_of_two_lineages_compares_contents_not_revisions() {
+async fn diff_of_two_timelines_compares_contents_not_revisions() {
     let folder = TempDir::new().unwrap();
     let (mut vault, mut model) = (vault_in(&folder).await, Model::new());
     for key in 0..50u8 {
@@ -323,7 +323,7 @@ async fn diff_of_two_lineages_compares_contents_not_revisions() {
     model.index += 1000;
     let options = SnapshotOptions {
         linearizable: true,
-        new_lineage: Some("restored elsewhere".to_owned()),
+        new_timeline: Some("restored elsewhere".to_owned()),
         ..SnapshotOptions::default()
     };
     let outcome = vault.snapshot(model.source(), &options).await.unwrap();

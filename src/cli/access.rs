@@ -22,9 +22,9 @@ use holdfast_policies::moment::{Direction, Moment, MomentError};
 use holdfast_policies::outcome::{Answer, Caveat, Failure, Kind, Noted, Outcome};
 use holdfast_restore::plan::shell_line;
 use holdfast_restore::text;
+use holdfast_vault::fallback::{Fallback, fallbacks};
 use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::keys::Sealing;
-use holdfast_vault::relief::{Relief, reliefs};
 use holdfast_vault::store::{Address, locate};
 use holdfast_vault::{Store, Vault, VaultError};
 use jiff::{Timestamp, tz::TimeZone};
@@ -463,7 +463,7 @@ impl VaultPlace {
             (!self.is_past()).then(|| Witnesses::read(&self.place.address, self.agent_config()));
         let read =
             if self.is_drilled { store.clone() } else { store.clone().keeping_small_objects() };
-        let (opened, reliefs) = tokio::join!(Vault::open(read, options), reliefs(&store));
+        let (opened, fallbacks) = tokio::join!(Vault::open(read, options), fallbacks(&store));
         let vault = match opened {
             Ok(vault) => vault,
             Err(error) => return Err(self.explain(&store, error).await),
@@ -492,14 +492,14 @@ impl VaultPlace {
             noted = noted.with(hidden.map(|hidden| Caveat::new(Kind::HiddenObjects, hidden)));
         }
         if self.place.cluster.is_none() {
-            noted = noted.with(fallback_chains(&vault, &reliefs?));
+            noted = noted.with(fallback_chains(&vault, &fallbacks?));
         }
         Ok(noted.map(|()| vault))
     }
 
     /// A sheet is also a key file, which may serve other vaults. A typed fingerprint says which.
     fn other_fingerprint(&self, vault: &Vault) -> Option<Caveat> {
-        let sheet = self.sheet.as_ref().filter(|_| vault.relief_of().is_none())?;
+        let sheet = self.sheet.as_ref().filter(|_| vault.fallback_of().is_none())?;
         (!vault.has_fingerprint(&sheet.fingerprint)).then(|| {
             let text = format!(
                 "this is not the cluster of the recovery sheet. The vault at {} has another \
@@ -551,13 +551,13 @@ impl VaultPlace {
 }
 
 /// Mentions fallback chains of this cluster, because the newest snapshot may be in one of them.
-fn fallback_chains(vault: &Vault, reliefs: &[Relief]) -> Vec<Caveat> {
-    let own = reliefs.iter().filter(|relief| relief.stands_for == vault.access().cluster());
-    Vec::from_iter(own.map(|relief| {
+fn fallback_chains(vault: &Vault, fallbacks: &[Fallback]) -> Vec<Caveat> {
+    let own = fallbacks.iter().filter(|fallback| fallback.stands_for == vault.access().cluster());
+    Vec::from_iter(own.map(|fallback| {
         let text = format!(
             "snapshots that were taken while the KMS was unavailable are in a separate fallback \
              chain: read them with --cluster {}",
-            relief.cluster
+            fallback.cluster
         );
         Caveat::new(Kind::OtherChain, text)
     }))

@@ -1,4 +1,4 @@
-//! `holdfast agent`: the backup daemon, or a single round.
+//! `holdfast agent`: the backup daemon, or a single backup.
 
 use super::access::CredentialsArgument;
 use super::logging::{self, LogArguments};
@@ -13,7 +13,7 @@ use holdfast_agent::daemon::reload::Reload;
 use holdfast_agent::daemon::socket::{self, Answer, AskError, Request};
 use holdfast_agent::etcd::progress::stream_progress;
 use holdfast_agent::report::state::AgentState;
-use holdfast_agent::snapshot::RoundReport;
+use holdfast_agent::snapshot::BackupReport;
 use holdfast_agent::{Config, Mode, Parts, RunEnd};
 use holdfast_policies::outcome::{Caveat, Failure, Kind, Outcome};
 use holdfast_restore::text;
@@ -120,7 +120,7 @@ pub(super) fn once(config: Config, takes_over: bool, outcome: &Outcome) -> anyho
     let progress = Progress::start("Receiving", stream_progress);
     let ended = holdfast_agent::run(config, mode, Parts::new(super::access::connect()));
     drop(progress);
-    let RunEnd::Round(report) = ended? else { bail!("stopped by a signal") };
+    let RunEnd::Backup(report) = ended? else { bail!("stopped by a signal") };
     print(&report, &AgentState::load(&directory).unwrap_or_default().cluster_name);
     outcome.extend(report.caveats());
     outcome.extend_shown(report.alarms.iter().map(|alarm| Caveat::new(Kind::AgentAlarm, alarm)));
@@ -167,7 +167,7 @@ fn test_hooks(config: &Config, file: &Path) -> anyhow::Result<Document> {
     Ok(Document::object(json!({"hooks": hooks, "checked_by": runner})).failed_with(failure))
 }
 
-fn print(report: &RoundReport, cluster: &str) {
+fn print(report: &BackupReport, cluster: &str) {
     let entry = &report.entry;
     let (records, size) =
         (text::count(entry.record_count, "record"), text::bytes(entry.live_bytes));

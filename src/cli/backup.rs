@@ -17,7 +17,7 @@ use holdfast_vault::{Vault, VaultError};
 use std::path::PathBuf;
 
 /// The part of the log filter that leaves out the result, which the command prints itself.
-const NO_RESULT: &str = "holdfast_agent::daemon::jobs::round=off,holdfast_agent::context=off";
+const NO_RESULT: &str = "holdfast_agent::daemon::jobs::backup=off,holdfast_agent::context=off";
 
 /// Arguments of `holdfast backup`.
 #[derive(Args)]

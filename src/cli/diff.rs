@@ -105,9 +105,9 @@ async fn explain(
     chain: &Chain,
     sides: [&(Selected, i64); 2],
 ) -> Option<Caveat> {
-    let lineage = |selected: &Selected| Some(&chain.catalogue().get(selected.number)?.lineage_id);
+    let timeline = |selected: &Selected| Some(&chain.catalogue().get(selected.number)?.timeline_id);
     let [(first, from), (second, to)] = sides;
-    let is_backwards = match lineage(first) == lineage(second) {
+    let is_backwards = match timeline(first) == timeline(second) {
         true => from > to,
         false => first.number > second.number,
     };

@@ -11,7 +11,7 @@ const MOST_LINES: usize = 8;
 /// A line for each interval of the log, newest first. Snapshots without a log share one.
 pub(super) fn lines(intervals: &[Interval]) -> Vec<String> {
     let is_alike = |a: &Interval, b: &Interval| {
-        a.lineage == b.lineage && !a.has_log && !b.has_log && a.obstacle.is_none()
+        a.timeline == b.timeline && !a.has_log && !b.has_log && a.obstacle.is_none()
     };
     let mut lines = Vec::new();
     for group in intervals.chunk_by(is_alike).rev() {
@@ -24,7 +24,7 @@ pub(super) fn lines(intervals: &[Interval]) -> Vec<String> {
             1 => format!("{revisions} in snapshots, {times}"),
             _ => format!("some of the {revisions} in snapshots, {times}"),
         };
-        if intervals.last().is_some_and(|newest| newest.lineage != last.lineage) {
+        if intervals.last().is_some_and(|newest| newest.timeline != last.timeline) {
             line.push_str(", of an earlier history");
         }
         lines.push(
@@ -42,7 +42,7 @@ pub(super) fn lines(intervals: &[Interval]) -> Vec<String> {
 pub(super) fn as_json(intervals: &[Interval]) -> Value {
     let one = |interval: &Interval| {
         json!({
-            "lineage": hex(&interval.lineage),
+            "lineage": hex(&interval.timeline),
             "first_revision": interval.first,
             "last_revision": interval.last,
             "first_ms": interval.first_ms,

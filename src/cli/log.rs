@@ -108,7 +108,7 @@ fn print(
             "SIZE",
             if arguments.prefix { "  KEY" } else { "" }
         )?,
-        (Output::Table, Some(later)) if later.lineage != change.lineage => {
+        (Output::Table, Some(later)) if later.timeline != change.timeline => {
             writeln!(out, "before the cluster's history was replaced:")?;
         }
         (Output::Table, Some(_)) => {}
@@ -146,7 +146,7 @@ fn as_json(change: &KeyChange) -> Value {
         "lease": change.entry.lease,
         "lease_ttl_seconds": change.lease.map(|lease| lease.ttl_seconds),
         "lease_remaining_seconds": change.lease.map(|lease| lease.remaining_seconds),
-        "lineage": hex(&change.lineage),
+        "lineage": hex(&change.timeline),
     });
     for (name, value) in key_json(&change.entry.key) {
         fields[name] = value;

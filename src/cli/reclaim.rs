@@ -11,7 +11,7 @@ use clap::Args;
 use holdfast_agent::care::reclaim::{Backup, Error, Plan, Reclaim};
 use holdfast_agent::daemon::run::once_for_reclaim;
 use holdfast_agent::report::state::Lock;
-use holdfast_agent::snapshot::RoundReport;
+use holdfast_agent::snapshot::BackupReport;
 use holdfast_agent::{Config, Parts, vaults};
 use holdfast_policies::outcome::{Kind, Outcome};
 use holdfast_vault::agents;
@@ -55,7 +55,7 @@ pub(crate) fn run(arguments: &ReclaimArguments, outcome: &Outcome) -> anyhow::Re
             let vault = vaults::open(config, &super::access::env(), None).await;
             let vault = vault.context("cannot take a backup first (--no-backup does without)")?;
             inspector.learn_rooms(&agents::read(vault.access()).await?, now_ms());
-            backup = Some(Backup::new(config, vault, round(config)));
+            backup = Some(Backup::new(config, vault, back_up(config)));
         }
         let mut reclaim = Reclaim::new(inspector, spool, &|step| outln!("{step}"), outcome);
         let unchanged = |why: Error| {
@@ -78,7 +78,7 @@ pub(crate) fn run(arguments: &ReclaimArguments, outcome: &Outcome) -> anyhow::Re
             // Without a daemon, `status` would go on showing what the first backup has found.
             if let Some(config) = config.as_ref().filter(|_| !steps.is_empty())
                 && Lock::take(&config.state_directory).map(drop).is_ok()
-                && let Err(error) = round(config).await
+                && let Err(error) = back_up(config).await
             {
                 let text = format!("`holdfast status` is outdated until the next backup: {error}");
                 outcome.add(Kind::StatusOutdated, text);
@@ -92,10 +92,10 @@ pub(crate) fn run(arguments: &ReclaimArguments, outcome: &Outcome) -> anyhow::Re
     })
 }
 
-async fn round(config: &Config) -> Result<RoundReport, Error> {
+async fn back_up(config: &Config) -> Result<BackupReport, Error> {
     let (_never, signals) = tokio::sync::mpsc::channel(1);
     match once_for_reclaim(config.clone(), Parts::new(connect()), signals).await? {
-        holdfast_agent::RunEnd::Round(report) => Ok(*report),
+        holdfast_agent::RunEnd::Backup(report) => Ok(*report),
         holdfast_agent::RunEnd::Stopped => Err("the backup was stopped".into()),
     }
 }

@@ -100,7 +100,7 @@ pub(crate) fn run(arguments: &StatusArguments, outcome: &Outcome) -> anyhow::Res
 async fn gather(place: &VaultPlace, vault: &Vault, now: i64) -> anyhow::Result<(Findings, Nodes)> {
     let mut replicas = replicas::of(place)?;
     // Agents copy no fallback chain.
-    replicas.retain(|_| vault.relief_of().is_none());
+    replicas.retain(|_| vault.fallback_of().is_none());
     let _progress = Progress::reading("Checking", vault.store(), 0);
     let in_replica = async |replica| {
         let look = async |copy: &Vault| {
@@ -345,9 +345,10 @@ fn next_step(findings: &Findings, verdict: &Verdict, care: Option<&Report>) -> &
 /// How `holdfast run` began the present timeline, unless that is the first. The time is known while
 /// its first snapshot is kept.
 fn last_recovery(vault: &Vault) -> Option<(Option<i64>, String)> {
-    let lineage = vault.head().lineage.as_ref().filter(|_| vault.head().claim.is_some())?;
-    let first = vault.chain().catalogue().get(lineage.since_number);
-    (!lineage.parent_id.is_empty()).then(|| (first.map(|one| one.time_ms), lineage.reason.clone()))
+    let timeline = vault.head().timeline.as_ref().filter(|_| vault.head().claim.is_some())?;
+    let first = vault.chain().catalogue().get(timeline.since_number);
+    (!timeline.parent_id.is_empty())
+        .then(|| (first.map(|one| one.time_ms), timeline.reason.clone()))
 }
 
 fn care_line(report: Option<&Report>, now: i64) -> String {

@@ -1,4 +1,4 @@
-//! A key service for tests: a real Kubernetes KMS v2 plugin on a unix socket. Files in its folder
+//! A KMS for tests: a real Kubernetes KMS v2 plugin on a unix socket. Files in its folder
 //! control it; tests/peers/kmsplugin/main.go lists them.
 
 use holdfast_peers::peer;

@@ -61,7 +61,7 @@ impl Recorder {
     pub async fn of(mut vault: Vault, client: Client, window: Duration) -> Recorder {
         let base = vault.snapshots().pop().expect("a snapshot");
         let epoch = NewEpoch {
-            lineage_id: base.lineage_id,
+            timeline_id: base.timeline_id,
             after_revision: base.revision,
             window_ms: window.as_millis().try_into().expect("a window of days"),
             ..NewEpoch::default()

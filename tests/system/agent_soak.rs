@@ -162,10 +162,10 @@ async fn report(version: &str, mut vault: Vault, acknowledged: &Acknowledged, ca
         snapshots.len()
     );
     assert!(
-        log.failed_audits.is_empty() && vault.head().earlier_lineages.is_empty(),
+        log.failed_audits.is_empty() && vault.head().earlier_timelines.is_empty(),
         "{:?} {:?}",
         log.failed_audits,
-        vault.head().lineage
+        vault.head().timeline
     );
 }
 

@@ -92,7 +92,7 @@ async fn a_replaced_history_begins_a_timeline() {
     let output = site.run(&["agent", "--once", "--config", &agent]).await;
     assert!(output.err.contains("beginning a new timeline"), "{}", output.err);
     let rolled_back = Round::of(&output);
-    assert!(rolled_back.alarms == 1, "a new lineage: {rolled_back:?}");
+    assert!(rolled_back.alarms == 1, "a new timeline: {rolled_back:?}");
     // Then other writes take it past the vault's revision.
     write(&etcd.client(), 80, 5..7).await;
     let parted = Round::of(&site.back_up().await);

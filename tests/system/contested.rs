@@ -131,7 +131,7 @@ async fn a_restore_has_the_version_of_the_majority_although_the_vault_got_the_ot
 
 /// If the last record differs, that could also be a rollback.
 #[tokio::test]
-async fn a_member_whose_last_record_is_corrupt_begins_no_lineage() {
+async fn a_member_whose_last_record_is_corrupt_begins_no_timeline() {
     let mut cluster = Cluster::start(Options::new(any_etcd()), 3).await;
     contents::put(&cluster.client(), (0..50).map(|at| object(35, at, 1)), 1).await.unwrap();
     contents::put(&cluster.client(), one("/registry/pods/a", VALUE), 1).await.unwrap();

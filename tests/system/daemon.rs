@@ -1,4 +1,4 @@
-//! The agent as a daemon: signals, systemd, its HTTP pages, an unreachable store or key service,
+//! The agent as a daemon: signals, systemd, its HTTP pages, an unreachable store or KMS,
 //! renewed certificates, protected memory, the revision log and replicas.
 //!
 //! Every wait is for a condition, with a deadline. Dropping an agent kills it by its process id.

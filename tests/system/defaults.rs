@@ -184,7 +184,8 @@ async fn a_copy_needs_take_over_while_the_cluster_of_a_cron_job_shows_life() {
     }
 }
 
-/// The copy writes until its raft index has passed the vault's, so that it looks like a later state.
+/// The copy writes until its raft index has passed the vault's, so that it looks like a later
+/// state.
 #[tokio::test]
 async fn a_busy_copy_needs_take_over_also_if_snapshots_are_lost() {
     const UNREADABLE: &str = "none of its snapshots can be read";

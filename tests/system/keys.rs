@@ -153,7 +153,7 @@ async fn invalid_key_file_error_names_file_and_line() {
 
 #[tokio::test]
 #[ignore = "needs a KMS plugin"]
-async fn key_service_can_fail_return_and_rotate_its_key() {
+async fn kms_can_fail_return_and_rotate_its_key() {
     let mut plugin = KeyPlugin::start();
     let service = Provider::Kms("hsm", plugin.endpoint());
     let (etcd, site) = vault_of(std::slice::from_ref(&service)).await;
@@ -192,7 +192,7 @@ async fn key_service_can_fail_return_and_rotate_its_key() {
     site.back_up().await;
     assert_eq!(site.snapshots().await.len(), 4);
 
-    // After a move to a local key, the key service is not needed.
+    // After a move to a local key, the KMS is not needed.
     site.write_keys(&[Provider::aesgcm(), service.clone()]);
     site.succeed(&site.on_vault(&["vault", "rewrap"])).await;
     site.write_keys(&[Provider::aesgcm()]);
@@ -203,7 +203,7 @@ async fn key_service_can_fail_return_and_rotate_its_key() {
 
 #[tokio::test]
 #[ignore = "needs a KMS plugin"]
-async fn error_names_the_key_that_the_key_service_lost() {
+async fn error_names_the_key_that_the_kms_lost() {
     let plugin = KeyPlugin::start();
     let service = Provider::Kms("hsm", plugin.endpoint());
     let (_etcd, site) = vault_of(std::slice::from_ref(&service)).await;

@@ -65,7 +65,7 @@ fn a_use_of_a_later_part_is_found() {
             .is_empty()
     );
     for text in
-        ["use crate::snapshot::Round;", "use crate::{daemon, etcd};", "super::super::daemon::x()"]
+        ["use crate::snapshot::Backup;", "use crate::{daemon, etcd};", "super::super::daemon::x()"]
     {
         assert_eq!(breaches(&[file("agent/src/log/term.rs", text)]).len(), 1, "{text}");
     }

@@ -127,6 +127,17 @@ fn names_are_meaningful() {
 }
 
 #[test]
+fn the_code_has_the_words_of_the_manual() {
+    // Stored names are in strings and backticks. `lineages` is a field of the configuration.
+    let found = lines_that(&sources(), |_, line| {
+        let code = String::from_iter(line.split(['"', '`']).step_by(2)).to_lowercase();
+        let code = code.replace("lineages", "").replace(['_', ' '], "");
+        ["lineage", "relief", "keyservice"].iter().any(|word| code.contains(word))
+    });
+    none("the words are timeline, fallback chain and KMS", &found);
+}
+
+#[test]
 fn no_unfinished_code() {
     // A test may be ignored only for something that `make test` does not have.
     let found = lines_that(&sources(), |_, line| {

@@ -56,7 +56,7 @@ pub(crate) use frame::MAX_FRAME_BYTES;
 pub use frame::{Bound, Codec, FrameBuffer, FrameClass, FrameEntry, FrameOpener};
 pub use header::{FORMAT, HEADER_BYTES, Header};
 pub use ids::{
-    ClusterId, HoldId, LineageId, ObjectId, ReportId, SeedId, StoreId, VaultId, WrapId, WriterId,
+    ClusterId, HoldId, ObjectId, ReportId, SeedId, StoreId, TimelineId, VaultId, WrapId, WriterId,
     hex,
 };
 pub use key_index::ChangedKeys;

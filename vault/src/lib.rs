@@ -46,7 +46,7 @@ pub use data::readable;
 pub use data::{agents, files, log, reports, restorable, snapshot, status, vault};
 pub use format::keys;
 pub use maintain::{check, copy, hidden, locks, prune, rewrap, stats};
-pub use open::{init, relief};
+pub use open::{fallback, init};
 pub use store::{blocking, clock, ownership};
 
 /// Makes an `async fn` return a boxed future. For large functions with many callers: otherwise the

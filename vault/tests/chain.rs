@@ -113,9 +113,9 @@ async fn late_members_other_clusters_and_restored_clusters_are_recognised() {
     restored.compacted = 999_999;
     let outcome = vault.snapshot(restored.source(), &small()).await.unwrap();
     assert!(matches!(outcome, Outcome::Diverged { .. }), "{outcome:?}");
-    let options = SnapshotOptions { new_lineage: Some("restored elsewhere".into()), ..small() };
+    let options = SnapshotOptions { new_timeline: Some("restored elsewhere".into()), ..small() };
     let summary = snapshot(&mut vault, &restored, &options).await;
-    assert_eq!(vault.head().lineage.as_ref().unwrap().since_number, summary.number);
+    assert_eq!(vault.head().timeline.as_ref().unwrap().since_number, summary.number);
     assert_eq!(read(&mut vault, summary.number).await.unwrap().0, restored.plain());
 }
 

@@ -35,10 +35,10 @@ fn hex(digest: &[u8]) -> String {
 /// A line for the chain and one for each snapshot.
 async fn describe(vault: &mut Vault) -> String {
     let head = vault.head();
-    let lineages = head.lineage.as_ref().map_or(0, |lineage| lineage.since_number);
+    let timelines = head.timeline.as_ref().map_or(0, |timeline| timeline.since_number);
     let (pins, holds) = (head.pins.len(), head.holds.len());
     let mut text = format!(
-        "head {} floor {} epoch {} lineage since {lineages} pins {pins} holds {holds}\n",
+        "head {} floor {} epoch {} lineage since {timelines} pins {pins} holds {holds}\n",
         head.number, head.floor, head.epoch
     );
     if let Some(policy) = vault.agent_policy() {

@@ -23,10 +23,10 @@ pub const FAULTS: [Fault; 6] = [
 ];
 
 pub async fn begin(vault: &mut Vault, after_revision: i64) -> Result<LogWriter, ChainError> {
-    let lineage_id = vault.head().lineage.clone().unwrap().lineage_id;
+    let timeline_id = vault.head().timeline.clone().unwrap().timeline_id;
     vault
         .begin_epoch(&NewEpoch {
-            lineage_id,
+            timeline_id,
             after_revision,
             window_ms: 240 * HOUR_MS,
             ..NewEpoch::default()
@@ -471,7 +471,7 @@ async fn the_last_state_of_an_ended_history_is_kept_although_only_the_log_holds_
     let mut writer = begin(&mut vault, 5).await.unwrap();
     append(&vault, &mut writer, &etcd, 12).await.unwrap();
     let mut anew = small();
-    anew.new_lineage = Some("restored".to_owned());
+    anew.new_timeline = Some("restored".to_owned());
     snapshot(&mut vault, &restored, &anew).await;
     begin(&mut vault, 5).await.unwrap();
     let mut prune = prune_all_but_newest(Duration::ZERO);

@@ -162,8 +162,8 @@ async fn observe(vault: &Vault) -> Vec<String> {
         let times = Vec::from_iter(object.times());
         seen.extend((!records.is_empty()).then(|| format!("{times:?} {records:?}")));
     }
-    let lineage = vault.head().lineage.clone().unwrap().lineage_id;
-    seen.push(format!("{:?}", log.end(&lineage, 20).await.unwrap().map(|end| end.records)));
+    let timeline = vault.head().timeline.clone().unwrap().timeline_id;
+    seen.push(format!("{:?}", log.end(&timeline, 20).await.unwrap().map(|end| end.records)));
     seen
 }
 
@@ -519,9 +519,9 @@ async fn after_a_rewrap_the_new_key_alone_opens_the_packs() {
 async fn a_long_window_keeps_every_revision_with_daily_snapshots_and_old_packs_expire() {
     const WINDOW_DAYS: i64 = 12;
     let mut scene = Scene::new().await;
-    let (lineage_id, window_ms) =
-        (scene.vault.head().lineage.clone().unwrap().lineage_id, WINDOW_DAYS * DAY_MS);
-    let epoch = NewEpoch { lineage_id, after_revision: 5, window_ms, ..NewEpoch::default() };
+    let (timeline_id, window_ms) =
+        (scene.vault.head().timeline.clone().unwrap().timeline_id, WINDOW_DAYS * DAY_MS);
+    let epoch = NewEpoch { timeline_id, after_revision: 5, window_ms, ..NewEpoch::default() };
     let mut writer = scene.vault.begin_epoch(&epoch).await.unwrap();
     for round in 1..=4 * 30i64 {
         let Scene { vault, etcd, clock, .. } = &mut scene;

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use holdfast_vault::format::SeededEntropy;
 use holdfast_vault::init::VaultOptions;
 use holdfast_vault::keys::{
-    Encrypted, KeyService, Keyring, Providers, RecoveryKey, Sealing, ServiceError, ServiceStatus,
+    Encrypted, Keyring, KmsService, Providers, RecoveryKey, Sealing, ServiceError, ServiceStatus,
     parse_encryption_config,
 };
 use holdfast_vault::readable::KeyRepair;
@@ -230,7 +230,7 @@ impl Versions {
 }
 
 #[async_trait]
-impl KeyService for Versions {
+impl KmsService for Versions {
     async fn status(&self) -> Result<ServiceStatus, ServiceError> {
         let key_id = self.reported.load(Ordering::Relaxed).to_string();
         Ok(ServiceStatus { version: "v2".into(), healthz: "ok".into(), key_id })

@@ -1,15 +1,15 @@
-//! The recovery key. On its own it opens a vault. If the key service is away, backups go on, and
+//! The recovery key. On its own it opens a vault. If the KMS is away, backups go on, and
 //! the missing wraps are added when it is back.
 
 use crate::support::{Etcd, local_store, read};
 use async_trait::async_trait;
+use holdfast_vault::fallback::{begun_since, fallbacks, kms_away};
 use holdfast_vault::format::SeededEntropy;
 use holdfast_vault::init::VaultOptions;
 use holdfast_vault::keys::{
-    Encrypted, KeyService, Providers, Recipient, RecoveryKey, Sealing, ServiceError, ServiceStatus,
+    Encrypted, KmsService, Providers, Recipient, RecoveryKey, Sealing, ServiceError, ServiceStatus,
     parse_encryption_config,
 };
-use holdfast_vault::relief::{begun_since, key_service_away, reliefs};
 use holdfast_vault::snapshot::{SnapshotOptions, Summary};
 use holdfast_vault::vault::Vault;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const KMS: &str = "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfi
 resources:\n- resources: [\"*.*\"]\n  providers:\n  - kms: {apiVersion: v2, name: hsm, \
 endpoint: \"unix:///nowhere\"}\n";
 
-/// A key service that the test can switch off.
+/// A KMS that the test can switch off.
 #[derive(Default)]
 struct Service(AtomicBool);
 
@@ -39,7 +39,7 @@ impl Service {
 }
 
 #[async_trait]
-impl KeyService for Service {
+impl KmsService for Service {
     async fn status(&self) -> Result<ServiceStatus, ServiceError> {
         let (version, healthz, key_id) = ("v2".into(), "ok".into(), "kek-1".into());
         self.answer(ServiceStatus { version, healthz, key_id })
@@ -87,7 +87,7 @@ fn key(seed: u64) -> RecoveryKey {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_recovery_key_alone_opens_a_vault_without_its_key_service() {
+async fn the_recovery_key_alone_opens_a_vault_without_its_kms() {
     let (dir, service, etcd) = (tempfile::tempdir().unwrap(), Arc::default(), etcd());
     let options = service_options(&service, Some(key(1).recipient()));
     let mut vault = Vault::init(local_store(dir.path()), options).await.unwrap();
@@ -110,7 +110,7 @@ async fn the_recovery_key_alone_opens_a_vault_without_its_key_service() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_relief_chain_takes_backups_and_gets_its_wraps_later() {
+async fn a_fallback_chain_takes_backups_and_gets_its_wraps_later() {
     let (dir, service, etcd) = (tempfile::tempdir().unwrap(), Arc::default(), etcd());
     let recipient = Some(key(1).recipient());
     let mut vault =
@@ -123,20 +123,21 @@ async fn a_relief_chain_takes_backups_and_gets_its_wraps_later() {
     let error = Vault::open(local_store(dir.path()), service_options(&service, recipient))
         .await
         .unwrap_err();
-    assert!(key_service_away(&error).is_some(), "{error}");
-    // Without a recovery key no relief chain is begun, and no name is left behind. A name without a
-    // commit would count as a relief chain.
-    let error = Vault::begin_relief(local_store(dir.path()), service_options(&service, None)).await;
-    assert!(key_service_away(&error.unwrap_err()).is_some());
+    assert!(kms_away(&error).is_some(), "{error}");
+    // Without a recovery key no fallback chain is begun, and no name is left behind. A name without
+    // a commit would count as a fallback chain.
+    let error =
+        Vault::begin_fallback(local_store(dir.path()), service_options(&service, None)).await;
+    assert!(kms_away(&error.unwrap_err()).is_some());
     let options = service_options(&service, recipient);
     assert_eq!(begun_since(&local_store(dir.path()), None, 0).await.unwrap(), []);
-    let mut relief = Vault::begin_relief(local_store(dir.path()), options).await.unwrap();
+    let mut fallback = Vault::begin_fallback(local_store(dir.path()), options).await.unwrap();
     let begun = begun_since(&local_store(dir.path()), None, 0).await.unwrap();
     assert_eq!((begun.len(), begun[0].holds_snapshot), (1, false));
-    let number = snapshot(&mut relief, &etcd).await.number;
-    assert_eq!((relief.relief_of(), relief.recovery_only_seeds()), (Some(cluster), 2));
-    let id = relief.access().cluster();
-    assert!(reliefs(&local_store(dir.path())).await.unwrap().iter().any(|one| one.cluster == id));
+    let number = snapshot(&mut fallback, &etcd).await.number;
+    assert_eq!((fallback.fallback_of(), fallback.recovery_only_seeds()), (Some(cluster), 2));
+    let id = fallback.access().cluster();
+    assert!(fallbacks(&local_store(dir.path())).await.unwrap().iter().any(|one| one.cluster == id));
     let begun =
         begun_since(&local_store(dir.path()), Some(cluster), begun[0].begun_ms).await.unwrap();
     assert_eq!((begun[0].cluster, begun[0].holds_snapshot), (id, true));
@@ -152,19 +153,19 @@ async fn a_relief_chain_takes_backups_and_gets_its_wraps_later() {
     let own = Vault::open(local_store(dir.path()), by_recovery_key).await.unwrap();
     assert_eq!(own.access().cluster(), cluster);
 
-    // The key service is back: a rewrap adds the missing wraps, and then the service alone opens
+    // The KMS is back: a rewrap adds the missing wraps, and then the service alone opens
     // the chain.
-    assert!(relief.rewrap().await.is_err(), "the key service is still away");
+    assert!(fallback.rewrap().await.is_err(), "the KMS is still away");
     service.away(false);
-    assert_eq!(relief.rewrap().await.unwrap().rewrapped, 2);
-    assert_eq!(relief.recovery_only_seeds(), 0);
+    assert_eq!(fallback.rewrap().await.unwrap().rewrapped, 2);
+    assert_eq!(fallback.recovery_only_seeds(), 0);
     let options = VaultOptions { cluster: Some(id), ..service_options(&service, None) };
     let mut opened = Vault::open(local_store(dir.path()), options).await.unwrap();
     assert_eq!(read(&mut opened, number).await.unwrap().0, etcd.plain());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_seed_made_without_the_key_service_is_rewrapped_later() {
+async fn a_seed_made_without_the_kms_is_rewrapped_later() {
     let (dir, service, mut etcd) = (tempfile::tempdir().unwrap(), Arc::default(), etcd());
     let recipient = Some(key(1).recipient());
     let mut vault =

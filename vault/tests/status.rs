@@ -3,7 +3,7 @@
 
 use crate::support::{Etcd, check_all, local_store, options};
 use holdfast_policies::retention::RetentionPolicy;
-use holdfast_vault::proto::{LastRound, Problem, Status};
+use holdfast_vault::proto::{LastBackup, Problem, Status};
 use holdfast_vault::prune::PruneOptions;
 use holdfast_vault::snapshot::SnapshotOptions;
 use holdfast_vault::status::{AgentStatus, STATUS_LIMIT_BYTES};
@@ -13,13 +13,13 @@ use std::time::{Duration, SystemTime};
 fn status(written_ms: i64) -> Status {
     let problem =
         Problem { id: "space".into(), text: "the disk is full".into(), since_ms: 5, origin: None };
-    let last_round =
-        LastRound { outcome: "stored".into(), completed: true, ..LastRound::default() };
+    let last_backup =
+        LastBackup { outcome: "stored".into(), completed: true, ..LastBackup::default() };
     Status {
         written_ms,
         host: "cp1".into(),
         next_run_ms: written_ms + 3_600_000,
-        last_round: Some(last_round),
+        last_backup: Some(last_backup),
         problems: vec![problem],
         ..Status::default()
     }

@@ -11,9 +11,9 @@ use holdfast_vault::snapshot::{
 };
 use holdfast_vault::vault::Vault;
 
-/// A member that is behind, or an agent that another one overtook, must not begin a new lineage.
+/// A member that is behind, or an agent that another one overtook, must not begin a new timeline.
 #[tokio::test]
-async fn a_commit_of_another_writer_does_not_cause_a_new_lineage() {
+async fn a_commit_of_another_writer_does_not_cause_a_new_timeline() {
     let inner = memory();
     let mut one = Vault::init(over(inner.clone()), options(1)).await.unwrap();
     let mut two = Vault::open(over(inner.clone()), options(2)).await.unwrap();
@@ -43,8 +43,8 @@ async fn of_two_seeds_only_one_claims_the_vault() {
     let mut two = Vault::open(over(inner.clone()), options(2)).await.unwrap();
     let claim = |name: &str| Claim { installation: name.into(), ..Claim::default() };
     let [first, second] = ["one", "two"].map(|name| SnapshotOptions {
-        new_lineage: Some(name.into()),
-        if_lineage: one.head().lineage.clone().map(|lineage| lineage.lineage_id),
+        new_timeline: Some(name.into()),
+        if_timeline: one.head().timeline.clone().map(|timeline| timeline.timeline_id),
         claim: Some(claim(name)),
         ..small()
     });
@@ -83,9 +83,9 @@ impl Source for Hooked {
     }
 }
 
-/// While one agent takes a snapshot, another begins a new lineage with exactly the same objects.
+/// While one agent takes a snapshot, another begins a new timeline with exactly the same objects.
 #[tokio::test]
-async fn a_round_is_not_committed_to_a_lineage_begun_meanwhile() {
+async fn a_round_is_not_committed_to_a_timeline_begun_meanwhile() {
     let inner = memory();
     let mut vault = Vault::init(over(inner.clone()), options(1)).await.unwrap();
     let etcd = Etcd::filled(10, 300);
@@ -96,17 +96,17 @@ async fn a_round_is_not_committed_to_a_lineage_begun_meanwhile() {
     let begin = hook(move || async move {
         let mut other = Vault::open(over(store), options(2)).await.unwrap();
         let reason = Some("restored".to_owned());
-        let fork = SnapshotOptions { linearizable: true, new_lineage: reason, ..small() };
+        let fork = SnapshotOptions { linearizable: true, new_timeline: reason, ..small() };
         let outcome = other.snapshot(restored.source(), &fork).await.unwrap();
         assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
     });
     let source = Box::new(Hooked(idle.source(), Some(begin)));
     let outcome = vault.snapshot(source, &small()).await.unwrap();
-    // The round belongs to the old lineage, so it commits nothing.
+    // The round belongs to the old timeline, so it commits nothing.
     let snapshots = vault.snapshots();
     let (ours, theirs) = (&snapshots[0], snapshots.last().unwrap());
     assert_eq!(snapshots.len(), 2, "{outcome:?}");
-    assert_ne!(ours.lineage_id, theirs.lineage_id);
+    assert_ne!(ours.timeline_id, theirs.timeline_id);
     assert_eq!(theirs.raft_index, 4);
 }
 

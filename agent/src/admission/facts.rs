@@ -196,7 +196,7 @@ impl<'a> Facts<'a> {
     /// What needs no request.
     pub(crate) fn new(vault: &Vault, state: &'a AgentState) -> Facts<'a> {
         let (head, newest) = (vault.head().clone(), vault.chain().catalogue().latest().cloned());
-        let (is_fallback, (agent, answers)) = (vault.relief_of().is_some(), Default::default());
+        let (is_fallback, (agent, answers)) = (vault.fallback_of().is_some(), Default::default());
         Facts { state, head, newest, is_fallback, agent, answers }
     }
 
@@ -217,7 +217,7 @@ impl<'a> Facts<'a> {
 
 impl Cluster {
     pub(crate) fn new(head: &Commit, id: u64, raft_term: u64) -> Cluster {
-        let lineage = head.lineage.as_ref().map_or(&[][..], |lineage| &lineage.lineage_id);
-        Cluster { id, mark: ClusterMark::new(lineage, id, raft_term) }
+        let timeline = head.timeline.as_ref().map_or(&[][..], |timeline| &timeline.timeline_id);
+        Cluster { id, mark: ClusterMark::new(timeline, id, raft_term) }
     }
 }

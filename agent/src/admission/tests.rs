@@ -6,7 +6,7 @@ use crate::report::state::{AgentState, ClusterMark};
 use holdfast_policies::history::Evidence;
 use holdfast_restore::recover::leader::{Occupant, Occupied};
 use holdfast_vault::format::{Entropy, SeededEntropy};
-use holdfast_vault::proto::{self, CatalogueEntry, Claim, Commit, Lineage, LogEpoch, RevisionLog};
+use holdfast_vault::proto::{self, CatalogueEntry, Claim, Commit, LogEpoch, RevisionLog, Timeline};
 
 const OWN: u64 = 0xa;
 const OTHER: u64 = 0xb;
@@ -113,18 +113,18 @@ impl Dice {
     }
 
     fn facts<'a>(&mut self, state: &'a AgentState) -> Facts<'a> {
-        let (lineage_id, parent_id) = (vec![2].into(), vec![1].into());
-        let lineage = Lineage {
-            lineage_id,
+        let (timeline_id, parent_id) = (vec![2].into(), vec![1].into());
+        let timeline = Timeline {
+            timeline_id,
             parent_id,
             is_confirmed: self.rarely(),
             since_number: 3,
-            ..Lineage::default()
+            ..Timeline::default()
         };
-        let epoch = LogEpoch { epoch: EPOCH, lineage_id: vec![2].into(), ..LogEpoch::default() };
+        let epoch = LogEpoch { epoch: EPOCH, timeline_id: vec![2].into(), ..LogEpoch::default() };
         let claim = Claim { etcd_cluster_id: self.pick([OWN, OTHER]), ..Claim::default() };
         let head = Commit {
-            lineage: Some(lineage),
+            timeline: Some(timeline),
             epoch: EPOCH,
             revision_log: self
                 .coin()
@@ -240,7 +240,7 @@ fn only_a_cluster_that_was_never_lost_wins_the_vault_back() {
             let followed = facts.state.followed.clone().unwrap();
             let seen = ClusterMark { epoch: 0, is_twin: false, ..followed };
             assert_eq!(seen, ClusterMark::new(&[1], OWN, 7));
-            assert!(!facts.head.lineage.as_ref().unwrap().is_confirmed);
+            assert!(!facts.head.timeline.as_ref().unwrap().is_confirmed);
         }
         wins
     });

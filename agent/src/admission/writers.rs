@@ -22,8 +22,8 @@ const NO_LEASE: &str = "that agent does not hold the lease in this cluster";
 
 /// The newest epoch of the log, if it belongs to the vault's timeline.
 pub(crate) fn current_epoch(head: &Commit) -> Option<&LogEpoch> {
-    let lineage = &head.lineage.as_ref()?.lineage_id;
-    head.log_epochs().last().filter(|last| last.lineage_id == lineage)
+    let timeline = &head.timeline.as_ref()?.timeline_id;
+    head.log_epochs().last().filter(|last| last.timeline_id == timeline)
 }
 
 /// Whether the vault's timeline has a log whose last writer was another agent.
@@ -62,10 +62,10 @@ impl Facts<'_> {
         if !is_open && earlier.is_none() || self.has_other_id()? {
             return Ok(None);
         }
-        let lineage = &self.cluster()?.mark.lineage;
+        let timeline = &self.cluster()?.mark.timeline;
         let twin = match self.lease()? {
             Ok(true) => return Ok(None),
-            _ if earlier.is_some_and(|earlier| earlier.lineage == *lineage) => {
+            _ if earlier.is_some_and(|earlier| earlier.timeline == *timeline) => {
                 Some(Twin::Certain(EARLIER.to_owned()))
             }
             Err(_) if !self.agent.has_rival => None,
@@ -100,17 +100,18 @@ impl Facts<'_> {
     fn displaced(&self) -> Rule<Option<&ClusterMark>> {
         let own = &self.cluster()?.mark;
         let followed = self.state.followed.as_ref();
-        Ok(followed.filter(|mark| mark.lineage != own.lineage && mark.cluster_id == own.cluster_id))
+        Ok(followed
+            .filter(|mark| mark.timeline != own.timeline && mark.cluster_id == own.cluster_id))
     }
 
     /// Whether a newcomer that no person has chosen has displaced this cluster, although it was
     /// never lost: it has the same leader as before.
     pub(super) fn wins_vault_back(&self) -> Rule<bool> {
         let raft_term = self.cluster()?.mark.raft_term;
-        let both = self.displaced()?.zip(self.head.lineage.as_ref());
+        let both = self.displaced()?.zip(self.head.timeline.as_ref());
         Ok(both.is_some_and(|(mark, newcomer)| {
             (mark.raft_term != 0 && mark.raft_term == raft_term)
-                && (!newcomer.is_confirmed && hex(&newcomer.parent_id) == mark.lineage)
+                && (!newcomer.is_confirmed && hex(&newcomer.parent_id) == mark.timeline)
         }))
     }
 
@@ -123,11 +124,11 @@ impl Facts<'_> {
     ) -> Rule {
         let (own, followed) = (&self.cluster()?.mark, self.state.followed.as_ref());
         // A successor that lives would write a log if this agent does, unless a person chose it.
-        let is_confirmed = self.head.lineage.as_ref().is_some_and(|now| now.is_confirmed);
+        let is_confirmed = self.head.timeline.as_ref().is_some_and(|now| now.is_confirmed);
         let has_log = self.agent.has_log && !self.head.log_epochs().is_empty();
         let has_lost = self.displaced()?.is_some() && (is_confirmed || !has_log);
         let is_last_writer = followed
-            .is_some_and(|mark| mark.lineage == own.lineage && mark.epoch == self.head.epoch)
+            .is_some_and(|mark| mark.timeline == own.timeline && mark.epoch == self.head.epoch)
             || !has_lost && members.has_outvoted && self.has_writer_here()?;
         if !own.is_cluster_of(followed) {
             still_written(self.sign_of_predecessor(source)?, reason)?;
@@ -191,8 +192,8 @@ impl Facts<'_> {
 
     /// Why a cluster cannot continue a timeline that has no snapshot left to compare it with.
     pub(super) fn restored_beside(&self, source: &Source) -> Rule<Option<String>> {
-        let both = source.moment.filter(|_| source.is_of_vault).zip(self.head.lineage.as_ref());
-        let is_later = both.is_some_and(|((commit, _), lineage)| commit >= lineage.since_number);
+        let both = source.moment.filter(|_| source.is_of_vault).zip(self.head.timeline.as_ref());
+        let is_later = both.is_some_and(|((commit, _), timeline)| commit >= timeline.since_number);
         Ok((is_later && !self.has_readable_snapshot()?)
             .then(|| "it was restored after the vault's timeline began".to_owned()))
     }

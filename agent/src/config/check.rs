@@ -108,7 +108,7 @@ impl Config {
                 "must not be shorter than retryAfter".to_owned(),
             ));
         }
-        // A round is stopped after six hours: docs/internals/format.md.
+        // A backup is stopped after six hours: docs/internals/format.md.
         if self.etcd.snapshot_timeout > Duration::from_secs(4 * 3600) {
             return Err((
                 "etcd.snapshotTimeout",

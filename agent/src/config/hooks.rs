@@ -39,7 +39,7 @@ pub struct HooksConfig {
     /// The time limit for one attempt.
     #[serde(default = "timeout", with = "holdfast_policies::duration")]
     pub timeout: Duration,
-    /// How many rounds must fail in a row before a notification.
+    /// How many backups must fail in a row before a notification.
     #[serde(default = "after_failures")]
     pub after_failures: u32,
     /// Set: hooks are told when a namespace, a definition, or this many objects are deleted.

@@ -1,5 +1,5 @@
 //! This machine's name, from which the jitter of the schedule is computed, so that the agents of a
-//! cluster do not start their rounds in the same second.
+//! cluster do not start their backups in the same second.
 //!
 //! It is the same on every start. A machine that lacks an id or a host name gives a shorter name,
 //! never an error. The name is not sent anywhere; it only goes into a hash.

@@ -95,7 +95,7 @@ pub struct VaultConfig {
     #[serde(default)]
     pub encryption_config: Option<PathBuf>,
     /// The public half of the recovery key, `HFPUB-…`, as `holdfast vault recovery-key` prints it:
-    /// while the key service is away, seeds are wrapped for it alone.
+    /// while the KMS is away, seeds are wrapped for it alone.
     #[serde(default)]
     pub recovery_recipient: Option<RecoveryRecipient>,
     /// `none`: this vault was created without encryption.
@@ -169,17 +169,17 @@ pub struct ScheduleConfig {
     /// Crontab line.
     #[serde(default = "defaults::hourly")]
     pub rounds: Crontab,
-    /// The IANA name of the time zone, for rounds and drills.
+    /// The IANA name of the time zone, for backups and drills.
     #[serde(default)]
     pub time_zone: Zone,
     /// Each scheduled time is shifted by a fixed part of this, so that clusters do not upload at
     /// the same time.
     #[serde(default = "defaults::jitter", with = "holdfast_policies::duration")]
     pub jitter: Duration,
-    /// The pause after the first failed round. It doubles with each failure.
+    /// The pause after the first failed backup. It doubles with each failure.
     #[serde(default = "defaults::first_pause", with = "holdfast_policies::duration")]
     pub retry_after: Duration,
-    /// The longest pause after a failed round.
+    /// The longest pause after a failed backup.
     #[serde(default = "defaults::longest_pause", with = "holdfast_policies::duration")]
     pub longest_retry: Duration,
 }

@@ -53,7 +53,7 @@ fn a_server_binary_without_a_slash_is_looked_up_in_path() {
 }
 
 #[test]
-fn clusters_and_machines_start_their_rounds_at_different_times() {
+fn clusters_and_machines_start_their_backups_at_different_times() {
     let other = SMALL.replace("127.0.0.1", "127.0.0.2");
     let jitter = |text: &str, machine: &str| {
         Config { machine: machine.to_owned(), ..parse(text).unwrap() }.rounds().jitter()

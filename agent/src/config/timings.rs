@@ -13,7 +13,7 @@ pub struct Timings {
     pub outage_after: Duration,
     /// The log's writer lets another agent take over when its uploads have failed for this long.
     pub handover_after: Duration,
-    /// How often the log's writer looks for another writer's epoch, and for a new lineage.
+    /// How often the log's writer looks for another writer's epoch, and for a new timeline.
     pub chain_poll: Duration,
     /// How often the log's writer lists the findings of other agents.
     pub findings_poll: Duration,

@@ -16,7 +16,7 @@ const LEASE_MARGIN_MS: i64 = 60_000;
 /// For how long this process answers for its replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tenure {
-    /// It ends after its round.
+    /// It ends after its backup.
     Once,
     /// It is a running daemon.
     Running,

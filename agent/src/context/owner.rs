@@ -79,7 +79,7 @@ impl VaultOwner {
         };
         let read: Result<_, OpenError> = read.await;
         self.shared.note_store("reading", read.as_ref().is_err_and(OpenError::is_store_away));
-        if read.as_ref().is_err_and(|error| error.key_service().is_some()) {
+        if read.as_ref().is_err_and(|error| error.kms_error().is_some()) {
             self.shared.note_kms(true);
         }
         read
@@ -171,7 +171,7 @@ impl VaultOwner {
     /// If the store has lost what a cold opening needs, the `known` vault writes it first.
     async fn open_again(&self, known: Option<&mut Vault>) -> Result<Vault, OpenError> {
         let opened = self.open_cold().await;
-        if opened.as_ref().is_err_and(|error| error.key_service().is_none())
+        if opened.as_ref().is_err_and(|error| error.kms_error().is_none())
             && let Some(known) = known
             && let Ok(repair) = self.repair_keys(known).await
             && (repair.has_written_root || repair.wrapped > 0)

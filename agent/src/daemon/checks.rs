@@ -36,7 +36,7 @@ const NETWORK_LIMIT: Duration = Duration::from_secs(1800);
 pub enum Check {
     /// The files, directories and programs that the configuration names.
     Machine,
-    /// Also etcd, the key services and the stores.
+    /// Also etcd, the KMS plugins and the stores.
     Connections {
         /// A random name for the objects below `doctor/`.
         token: String,
@@ -102,7 +102,7 @@ impl Check {
             Ok(Answer::Checked(report)) => return Ok(report),
             Ok(Answer::Refused(reason)) if reason != ENDING => reason,
             Ok(Answer::Refused(reason) | Answer::Failed(reason)) => return Err(failed(&reason)),
-            Ok(Answer::Round(_) | Answer::FailedAs(..) | Answer::Noted | Answer::Member(_)) => {
+            Ok(Answer::Backup(_) | Answer::FailedAs(..) | Answer::Noted | Answer::Member(_)) => {
                 return Err(failed("it gave another answer"));
             }
             Err(silent @ AskError::Silent(..)) => return Err(failed(&silent.to_string())),

@@ -1,22 +1,22 @@
 //! Decides what the daemon does next: a pure state machine that turns a state, an event and the
 //! time into actions.
 //!
-//! - One job runs at a time: never two rounds, and no drill beside a round, because memory is
+//! - One job runs at a time: never two backups, and no drill beside a backup, because memory is
 //!   limited for one job.
-//! - A requested round begins after the request, whatever ran at that time. A drill is stopped for
+//! - A requested backup begins after the request, whatever ran at that time. A drill is stopped for
 //!   it and starts again after it.
-//! - Scheduled rounds that were missed, or that became due while a job ran, are made up for by one
-//!   round.
-//! - A failed round is repeated after a pause that doubles up to a limit, also over restarts. A
+//! - Scheduled backups that were missed, or that became due while a job ran, are made up for by one
+//!   backup.
+//! - A failed backup is repeated after a pause that doubles up to a limit, also over restarts. A
 //!   scheduled time does not shorten the pause. A clock that was set back does not lengthen it.
 //! - Missing wraps are added with the same pauses, independently of the schedule.
 //! - A new process repeats a failed drill at once, because its configuration may have changed.
 //!   Otherwise a failed drill is repeated after pauses of its own. Meanwhile the agent checks
 //!   whether a drill has passed elsewhere.
-//! - After the first SIGTERM no job starts. A round or prune may finish within the grace period; a
+//! - After the first SIGTERM no job starts. A backup or prune may finish within the grace period; a
 //!   drill is stopped at once. The second SIGTERM stops every job. The process waits for a stopped
 //!   job no longer than [`ABANDON_LIMIT`].
-//! - A round can be stopped at any moment: a snapshot exists only once its commit is written.
+//! - A backup can be stopped at any moment: a snapshot exists only once its commit is written.
 
 use crate::config::Config;
 use crate::report::state::RunHistory;
@@ -31,14 +31,14 @@ pub(crate) const ABANDON_LIMIT: SignedDuration = SignedDuration::from_secs(15);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Job {
     /// Take a snapshot, store it and verify it.
-    Round,
+    Backup,
     /// Delete old snapshots by the retention policy.
     Prune,
     /// Merge the revision log into packs.
     Pack,
     /// Prove the newest snapshot by restoring it.
     Drill,
-    /// Add the wrapped keys that could not be made while the key service was away.
+    /// Add the wrapped keys that could not be made while the KMS was away.
     Rewrap,
     /// After a failed drill: check whether one has passed elsewhere since.
     DrillCheck,
@@ -49,7 +49,7 @@ pub enum Job {
 pub enum Ending {
     /// It was completed.
     Done,
-    /// The round was completed, but only the recovery key opens its snapshot until the missing
+    /// The backup was completed, but only the recovery key opens its snapshot until the missing
     /// wraps are added.
     RecoveryKeyOnly,
     /// It failed. The job has reported its error.
@@ -67,8 +67,8 @@ pub enum Event {
     Wake,
     /// The running job ended.
     Finished(Job, Ending),
-    /// A client requested a round that begins after this moment.
-    RoundRequested,
+    /// A client requested a backup that begins after this moment.
+    BackupRequested,
     /// A drill ran elsewhere.
     DrillReported,
     /// SIGTERM or SIGINT.
@@ -98,8 +98,8 @@ pub enum Cause {
         /// The number of attempts that failed in a row.
         failures: u32,
     },
-    /// A round was completed.
-    AfterRound,
+    /// A backup was completed.
+    AfterBackup,
     /// Some seeds are wrapped for the recovery key alone.
     WrapsMissing,
     /// A client requested it.
@@ -134,11 +134,11 @@ pub struct Settings {
     pub rounds: Schedule,
     /// When to run drills; `None`: never.
     pub drills: Option<Schedule>,
-    /// Whether a prune follows each completed round.
+    /// Whether a prune follows each completed backup.
     pub prune: bool,
     /// The pauses between attempts.
     pub backoff: Backoff,
-    /// How long a round or prune may continue after SIGTERM.
+    /// How long a backup or prune may continue after SIGTERM.
     pub grace: SignedDuration,
 }
 
@@ -151,7 +151,7 @@ pub struct Cycle {
     prune_due: bool,
     pack_due: bool,
     wraps: Option<MissingWraps>,
-    round_requested: bool,
+    backup_requested: bool,
     drill_retry: Option<Retry>,
     drill_check: Option<Retry>,
     postponed_drill: Option<Retry>,
@@ -217,7 +217,7 @@ impl Cycle {
             prune_due: false,
             pack_due: false,
             wraps: None,
-            round_requested: false,
+            backup_requested: false,
             drill_retry: (history.failed_drills > 0).then_some(at_once),
             drill_check: (history.failed_drills > 0).then_some(at_once),
             postponed_drill: None,
@@ -235,7 +235,7 @@ impl Cycle {
         self.running
     }
 
-    /// Has the log packed after the round that is ending, and after its prune.
+    /// Has the log packed after the backup that is ending, and after its prune.
     pub(crate) fn pack_next(&mut self) {
         self.pack_due = true;
     }
@@ -248,7 +248,7 @@ impl Cycle {
         match event {
             Event::Wake => {}
             Event::Finished(job, ending) => self.finished(job, ending, now),
-            Event::RoundRequested => self.round_requested = true,
+            Event::BackupRequested => self.backup_requested = true,
             Event::DrillReported => {
                 self.drill_check =
                     self.drill_check.map(|_| Retry { since: now, pause: SignedDuration::ZERO });
@@ -262,9 +262,9 @@ impl Cycle {
         }
     }
 
-    /// When the next round is due; `None`: never.
-    pub(crate) fn next_round(&self, now: Timestamp) -> Option<Timestamp> {
-        match self.round_due(now) {
+    /// When the next backup is due; `None`: never.
+    pub(crate) fn next_backup(&self, now: Timestamp) -> Option<Timestamp> {
+        match self.backup_due(now) {
             Ok(_) => Some(now),
             Err(next) => next,
         }
@@ -284,16 +284,16 @@ impl Cycle {
             panic!("{job} ended but {running:?} was running");
         };
         match (job, ending) {
-            (Job::Round, Ending::Done | Ending::RecoveryKeyOnly) => {
+            (Job::Backup, Ending::Done | Ending::RecoveryKeyOnly) => {
                 let missing = ending == Ending::RecoveryKeyOnly;
                 self.wraps = missing.then_some(MissingWraps { since: now, attempts: 1 });
-                self.history.last_round = Some(since);
+                self.history.last_backup = Some(since);
                 self.history.last_attempt = Some(now);
                 self.history.failures = 0;
-                // Without the key service a prune could not read the chain.
+                // Without the KMS a prune could not read the chain.
                 self.prune_due = self.settings.prune && !missing;
             }
-            (Job::Round, Ending::Failed) => {
+            (Job::Backup, Ending::Failed) => {
                 self.history.last_attempt = Some(now);
                 self.history.failures = self.history.failures.saturating_add(1);
             }
@@ -341,25 +341,25 @@ impl Cycle {
     fn next_actions(&mut self, now: Timestamp) -> Vec<Action> {
         match self.running {
             // Otherwise the client might wait for hours.
-            Some((Job::Drill, _)) if self.round_requested => {
+            Some((Job::Drill, _)) if self.backup_requested => {
                 return vec![Action::Abandon(Job::Drill)];
             }
             Some(_) => return Vec::new(),
             None => {}
         }
-        let round = self.round_due(now);
-        if let Ok(cause) = round {
-            return self.start(Job::Round, cause, now);
+        let backup = self.backup_due(now);
+        if let Ok(cause) = backup {
+            return self.start(Job::Backup, cause, now);
         }
         let wraps = self.rewrap_due(now);
         if wraps == Some(now) {
             return self.start(Job::Rewrap, Cause::WrapsMissing, now);
         }
         if std::mem::take(&mut self.prune_due) {
-            return self.start(Job::Prune, Cause::AfterRound, now);
+            return self.start(Job::Prune, Cause::AfterBackup, now);
         }
         if std::mem::take(&mut self.pack_due) {
-            return self.start(Job::Pack, Cause::AfterRound, now);
+            return self.start(Job::Pack, Cause::AfterBackup, now);
         }
         let drill_check = self.drill_check.map(|again| again.at(now));
         if drill_check == Some(now) {
@@ -369,7 +369,7 @@ impl Cycle {
         if let Ok(cause) = drill {
             return self.start(Job::Drill, cause, now);
         }
-        let next = [round.err().flatten(), drill.err().flatten(), wraps, drill_check];
+        let next = [backup.err().flatten(), drill.err().flatten(), wraps, drill_check];
         let next = next.into_iter().flatten().min();
         next.map(Action::WaitUntil).into_iter().collect()
     }
@@ -378,8 +378,8 @@ impl Cycle {
         assert!(self.running.is_none(), "one job at a time");
         assert!(self.ending.is_none(), "nothing starts after SIGTERM");
         self.running = Some((job, now));
-        if job == Job::Round {
-            self.round_requested = false;
+        if job == Job::Backup {
+            self.backup_requested = false;
         }
         if job == Job::Drill {
             self.postponed_drill = None;
@@ -387,9 +387,9 @@ impl Cycle {
         vec![Action::Start(job, cause)]
     }
 
-    /// Why a round is due now, or when the next one is.
-    fn round_due(&self, now: Timestamp) -> Result<Cause, Option<Timestamp>> {
-        if self.round_requested {
+    /// Why a backup is due now, or when the next one is.
+    fn backup_due(&self, now: Timestamp) -> Result<Cause, Option<Timestamp>> {
+        if self.backup_requested {
             return Ok(Cause::Requested);
         }
         let RunHistory { failures, last_attempt, .. } = self.history;
@@ -398,7 +398,7 @@ impl Cycle {
             let at = Retry { since: last, pause }.at(now);
             return if at <= now { Ok(Cause::Retry { failures }) } else { Err(Some(at)) };
         }
-        due(&self.settings.rounds, self.history.last_round, now)
+        due(&self.settings.rounds, self.history.last_backup, now)
     }
 
     /// When the next attempt to add wraps is due, at the earliest `now`.
@@ -408,10 +408,10 @@ impl Cycle {
         Some(Retry { since: missing.since, pause }.at(now))
     }
 
-    /// Why a drill is due now, or when the next one is. Before the first round there is nothing to
+    /// Why a drill is due now, or when the next one is. Before the first backup there is nothing to
     /// prove.
     fn drill_due(&self, now: Timestamp) -> Result<Cause, Option<Timestamp>> {
-        let (Some(drills), Some(_)) = (&self.settings.drills, self.history.last_round) else {
+        let (Some(drills), Some(_)) = (&self.settings.drills, self.history.last_backup) else {
             return Err(None);
         };
         if let Some(at) = self.postponed_drill.map(|again| again.at(now)).filter(|at| *at > now) {
@@ -481,16 +481,16 @@ fn due(
 }
 
 impl Job {
-    /// Its name in a sentence. Fields of the log and labels of metrics call a backup a round.
+    /// Its name in a sentence. Fields of the log and labels of metrics call a backup a backup.
     pub(crate) fn noun(self) -> String {
-        if self == Job::Round { "backup".to_owned() } else { self.to_string() }
+        if self == Job::Backup { "backup".to_owned() } else { self.to_string() }
     }
 }
 
 impl fmt::Display for Job {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Job::Round => "round",
+            Job::Backup => "round",
             Job::Prune => "prune",
             Job::Pack => "pack",
             Job::Drill => "drill",
@@ -509,7 +509,7 @@ impl fmt::Display for Cause {
                 write!(f, "{count} scheduled runs were missed, the first at {first}")
             }
             Cause::Retry { failures } => write!(f, "{failures} attempts failed"),
-            Cause::AfterRound => f.write_str("a backup was completed"),
+            Cause::AfterBackup => f.write_str("a backup was completed"),
             Cause::WrapsMissing => f.write_str("only the recovery key opens some snapshots"),
             Cause::Requested => f.write_str("it was requested"),
             Cause::DrillFailed => f.write_str("the last drill failed"),

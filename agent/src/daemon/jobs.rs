@@ -1,17 +1,17 @@
-//! Runs the jobs that `cycle.rs` starts: rounds, prunes, drills and what belongs to them. Each
+//! Runs the jobs that `cycle.rs` starts: backups, prunes, drills and what belongs to them. Each
 //! records its result in the metrics, the log and the state.
 //!
 //! A failed job is counted with its kind, not only logged.
 
+mod backup;
 mod catalogue;
 mod drill;
+mod fallback_check;
+mod fallback_descent;
+mod fallback_pause;
 mod keyless;
 mod pack;
 mod prune;
-mod relief_check;
-mod relief_descent;
-mod relief_pause;
-mod round;
 mod standby;
 mod unverified;
 
@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use crate::daemon::cycle::{Ending, Job};
 use crate::report::state::StateError;
-use crate::snapshot::RoundReport;
+use crate::snapshot::BackupReport;
 use crate::vaults::damage::{self, DamagedObject};
 
 use holdfast_policies::outcome::Failure;
@@ -40,17 +40,17 @@ pub struct Worker {
     link: Arc<LogLink>,
     checksums: RefCell<Option<Arc<Checksums>>>,
     keyless: Keyless,
-    /// The process ends after this round, so nothing can wait in its spool.
+    /// The process ends after this backup, so nothing can wait in its spool.
     once: bool,
-    /// Somebody waits for the next round, so the snapshot of another agent will not do.
-    pub(crate) request: Option<RoundRequest>,
-    /// The kind of the last round that has failed.
-    pub(crate) round_failure: Failure,
+    /// Somebody waits for the next backup, so the snapshot of another agent will not do.
+    pub(crate) request: Option<BackupRequest>,
+    /// The kind of the last backup that has failed.
+    pub(crate) backup_failure: Failure,
 }
 
-/// A round that an operator has asked for.
+/// A backup that an operator has asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum RoundRequest {
+pub(crate) enum BackupRequest {
     Plain,
     /// It frees a full cluster, also one that cannot be told from a copy.
     Reclaim,
@@ -65,8 +65,8 @@ pub struct JobResult {
     pub job: Job,
     /// How it ended.
     pub ending: Ending,
-    /// The report of a completed round.
-    pub report: Option<RoundReport>,
+    /// The report of a completed backup.
+    pub report: Option<BackupReport>,
     /// The error of a failed job.
     pub error: Option<String>,
 }
@@ -83,12 +83,12 @@ impl Worker {
             keyless,
             once: false,
             request: None,
-            round_failure: Failure::Other,
+            backup_failure: Failure::Other,
         }
     }
 
-    /// A worker for a process that ends after one round: it keeps no stream in the spool.
-    pub(crate) fn for_one_round(context: Context, drill: Arc<dyn Drill>) -> Worker {
+    /// A worker for a process that ends after one backup: it keeps no stream in the spool.
+    pub(crate) fn for_one_backup(context: Context, drill: Arc<dyn Drill>) -> Worker {
         Worker { once: true, ..Worker::new(context, drill, Arc::default()) }
     }
 
@@ -103,7 +103,7 @@ impl Worker {
             self.context.metrics.running.with_label_values(&label).set(1);
         }
         let done = match job {
-            Job::Round => self.round().await,
+            Job::Backup => self.backup().await,
             Job::Prune if self.is_pruned_elsewhere().await => left_to_others(job, Ending::Done),
             Job::Prune => self.prune().await,
             Job::Drill => match self.drill_elsewhere().await {
@@ -190,7 +190,7 @@ fn left_to_others(job: Job, ending: Ending) -> JobResult {
 
 fn job_label(job: Job) -> &'static str {
     match job {
-        Job::Round => "round",
+        Job::Backup => "round",
         Job::Prune => "prune",
         Job::Pack => "pack",
         Job::Drill => "drill",

@@ -5,18 +5,18 @@
 //!   runs.
 //! - A job runs on a thread of its own and is stopped by dropping its future.
 //! - The state is on disk after every job.
-//! - A request for a round is answered by a round that began after the request.
+//! - A request for a backup is answered by a backup that began after the request.
 //! - Only the loop itself notifies systemd's watchdog.
 
 use super::drill::Drill;
-use super::jobs::{JobResult, RoundRequest, Worker};
+use super::jobs::{BackupRequest, JobResult, Worker};
 use super::reload::{self, Accepted, Reload};
 use crate::config::CareConfig;
 use crate::context::Context;
 use crate::daemon::background::Background;
 use crate::daemon::cycle::{Action, Cycle, Ending, Event, Job};
 use crate::daemon::socket::{self, Answer, Listener, PendingRequest, Request};
-use crate::daemon::summary::RoundSummary;
+use crate::daemon::summary::BackupSummary;
 use crate::env::{Env, Thread};
 use crate::log::{LogLink, Place, Role};
 use crate::report::health::is_overdue;
@@ -64,10 +64,10 @@ pub struct Daemon {
     running: Option<Running>,
     worker: Option<Worker>,
     until: Option<Timestamp>,
-    /// Requests that the next round answers.
+    /// Requests that the next backup answers.
     queued: Vec<Client>,
-    /// Requests that the running round answers.
-    in_round: Vec<Client>,
+    /// Requests that the running backup answers.
+    in_backup: Vec<Client>,
     /// The log object that the status names, and since when.
     log_end: Option<((Place, i64), Instant)>,
     reload: Option<Arc<dyn Reload>>,
@@ -86,9 +86,9 @@ pub struct Signals {
     pub hangup: mpsc::Receiver<()>,
 }
 
-/// A client that waits for a round.
+/// A client that waits for a backup.
 struct Client {
-    request: RoundRequest,
+    request: BackupRequest,
     reads_kind: bool,
     answer: oneshot::Sender<Answer>,
 }
@@ -144,7 +144,7 @@ impl Daemon {
             worker: None,
             until: None,
             queued: Vec::new(),
-            in_round: Vec::new(),
+            in_backup: Vec::new(),
             log_end: None,
             reload,
             examined: JoinSet::new(),
@@ -152,7 +152,7 @@ impl Daemon {
             is_stopping: false,
         };
         // Set before the first request for the metrics page.
-        daemon.set_next_run(daemon.cycle.next_round(daemon.context.env.clock.now()));
+        daemon.set_next_run(daemon.cycle.next_backup(daemon.context.env.clock.now()));
         daemon
     }
 
@@ -243,15 +243,15 @@ impl Daemon {
                         Job::DrillCheck => tracing::debug!(%job, why = %cause, "Starting a job."),
                         _ => tracing::info!(%job, why = %cause, "Starting a job."),
                     }
-                    if *job == Job::Round {
-                        self.in_round.append(&mut self.queued);
+                    if *job == Job::Backup {
+                        self.in_backup.append(&mut self.queued);
                     }
                     // After a panic there is no worker.
                     let worker = self.worker.take();
                     let mut worker = worker.unwrap_or_else(|| {
                         Worker::new(self.context.clone(), self.drill.clone(), self.link.clone())
                     });
-                    worker.request = self.in_round.iter().map(|client| client.request).max();
+                    worker.request = self.in_backup.iter().map(|client| client.request).max();
                     self.running = Some(start(&self.context.env, *job, worker));
                 }
                 Action::Abandon(job) => {
@@ -290,7 +290,7 @@ impl Daemon {
             Some(()) = signals.hangup.recv(), if self.accepted.is_none() => Wakeup::Hangup,
             Some(done) = self.examined.join_next() => Wakeup::Examined(done.ok().flatten().into()),
             Some(request) = requests.recv() => Wakeup::Request(request),
-            () = self.link.round_wanted.notified() => return Event::RoundRequested,
+            () = self.link.backup_wanted.notified() => return Event::BackupRequested,
             () = self.context.shared.changed.notified() => Wakeup::Timer,
             () = tokio::time::sleep(pause) => Wakeup::Timer,
         };
@@ -329,16 +329,16 @@ impl Daemon {
         let PendingRequest { request, answer } = request;
         let ours = &self.context.config.vault.url;
         let (reply, event) = match request {
-            Request::Round { vault, take_over, is_for_reclaim, reads_kind } if vault == *ours => {
+            Request::Backup { vault, take_over, is_for_reclaim, reads_kind } if vault == *ours => {
                 let request = match (take_over, is_for_reclaim) {
-                    (true, _) => RoundRequest::TakeOver,
-                    (false, true) => RoundRequest::Reclaim,
-                    (false, false) => RoundRequest::Plain,
+                    (true, _) => BackupRequest::TakeOver,
+                    (false, true) => BackupRequest::Reclaim,
+                    (false, false) => BackupRequest::Plain,
                 };
                 self.queued.push(Client { request, reads_kind, answer });
-                return Event::RoundRequested;
+                return Event::BackupRequested;
             }
-            Request::Round { vault, .. } => {
+            Request::Backup { vault, .. } => {
                 let reason = format!(
                     "it backs up to {ours}, but your configuration names {vault}; run `holdfast agent \
  --reload` first"
@@ -376,9 +376,9 @@ impl Daemon {
         event
     }
 
-    /// Answers every request that waited for the round that has ended.
+    /// Answers every request that waited for the backup that has ended.
     fn answer(&mut self, answer: &Answer) {
-        for client in self.in_round.drain(..) {
+        for client in self.in_backup.drain(..) {
             let _ = client.answer.send(match answer.clone() {
                 Answer::FailedAs(_, reason) if !client.reads_kind => Answer::Failed(reason),
                 answer => answer,
@@ -404,7 +404,7 @@ impl Daemon {
                 {
                     self.cycle.pack_next();
                 }
-                let answer = self.answer_of(&done, worker.round_failure);
+                let answer = self.answer_of(&done, worker.backup_failure);
                 self.worker = Some(worker);
                 assert_eq!(done.job, job, "the job that ran is the one that ended");
                 (done.ending, answer)
@@ -423,7 +423,7 @@ impl Daemon {
                 )
             }
         };
-        if job == Job::Round {
+        if job == Job::Backup {
             self.answer(&answer);
         }
         Event::Finished(job, ending)
@@ -432,7 +432,7 @@ impl Daemon {
     fn answer_of(&self, done: &JobResult, kind: Failure) -> Answer {
         match &done.report {
             Some(report) => {
-                let mut summary = RoundSummary::from(report);
+                let mut summary = BackupSummary::from(report);
                 let current = self.context.shared.lock();
                 let state = &current.state;
                 summary.warnings = state.problems.warnings();
@@ -440,7 +440,7 @@ impl Daemon {
                 for (_, text) in state.problems.messages().filter(|(kind, _)| kind.is_of_duty()) {
                     summary.warnings.push(format!("the agent still has an alarm: {text}"));
                 }
-                Answer::Round(Box::new(summary))
+                Answer::Backup(Box::new(summary))
             }
             None => Answer::FailedAs(kind, done.error.clone().unwrap_or_default()),
         }
@@ -461,7 +461,7 @@ impl Daemon {
             self.log_end = stored.map(|end| (end, Instant::now()));
         }
         Plan {
-            round: self.cycle.next_round(now),
+            backup: self.cycle.next_backup(now),
             drill: self.cycle.next_drill(now),
             is_scheduled: true,
             has_stopped: false,
@@ -477,9 +477,9 @@ impl Daemon {
     /// Updates the state file, the metrics, the hooks, the vault's status and systemd.
     fn publish(&mut self, now: Timestamp) {
         let since = self.cycle.running().map(|(_, since)| since);
-        self.link.is_in_round.send_replace(matches!(self.cycle.running(), Some((Job::Round, _))));
-        let last_round = self.cycle.run_history().last_round;
-        self.link.last_round_ms.send_replace(last_round.map_or(0, Timestamp::as_millisecond));
+        self.link.is_in_backup.send_replace(matches!(self.cycle.running(), Some((Job::Backup, _))));
+        let last_backup = self.cycle.run_history().last_backup;
+        self.link.last_backup_ms.send_replace(last_backup.map_or(0, Timestamp::as_millisecond));
         if self.worker.is_some() && self.context.vault.last_read().is_some() {
             self.context.metrics.show_no_drill_yet();
         }
@@ -488,7 +488,7 @@ impl Daemon {
         let is_settled = since.is_none_or(|since| now.duration_since(since) > LONG_JOB);
         // Before that, "no problem" would be a guess.
         let has_looked = self.context.shared.lock().has_looked;
-        if is_settled || !*self.link.is_in_round.borrow() {
+        if is_settled || !*self.link.is_in_backup.borrow() {
             self.save_state();
             let plan = self.plan(now);
             if self.link.role() == Role::Undecided
@@ -501,7 +501,7 @@ impl Daemon {
             }
         }
         self.update_hooks(is_settled, now);
-        let next = self.cycle.next_round(now);
+        let next = self.cycle.next_backup(now);
         self.set_next_run(next);
         let status = match (self.cycle.running(), next) {
             (Some((job, since)), _) => format!("{} since {since:.0}", job.noun()),

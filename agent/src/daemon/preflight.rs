@@ -338,7 +338,7 @@ fn program(check: &str, path: &Path, advice: &str) -> Finding {
     Finding::pass(check, name.to_string())
 }
 
-/// Checks etcd, the key services and the store.
+/// Checks etcd, the KMS plugins and the store.
 pub async fn over_the_network(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Finding> {
     let mut findings = members(config).await;
     if let Some(Ok(keys)) = config.vault.encryption_config.as_deref().map(read_keys) {

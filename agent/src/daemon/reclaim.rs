@@ -1,6 +1,6 @@
 //! Runs `reclaim` by `care.reclaim` and `care.onNoSpace`. A failure is a finding of its own.
 
-use super::jobs::RoundRequest;
+use super::jobs::BackupRequest;
 use super::socket::{self, Answer, Request, SOCKET};
 use crate::admission::{self, Admission, Facts, admit};
 use crate::care::reclaim::{Backup, Error, Reclaim};
@@ -150,16 +150,16 @@ async fn run(
         return Err(risk.text().into());
     }
     let permit = outcome.permit()?;
-    let round = async {
-        let request = if is_appliance { RoundRequest::Reclaim } else { RoundRequest::Plain };
-        let message = Request::round(config.vault.url.clone(), request);
+    let backup = async {
+        let request = if is_appliance { BackupRequest::Reclaim } else { BackupRequest::Plain };
+        let message = Request::backup(config.vault.url.clone(), request);
         match socket::ask_at(&config.state_directory, SOCKET, &message).await? {
-            Answer::Round(summary) => Ok((*summary).into()),
+            Answer::Backup(summary) => Ok((*summary).into()),
             Answer::Failed(reason) | Answer::Refused(reason) => Err(reason.into()),
             _ => Err("the agent took no backup".into()),
         }
     };
-    let result = reclaim.run(&plan, Some(Backup::new(config, vault, round)), &permit).await;
+    let result = reclaim.run(&plan, Some(Backup::new(config, vault, backup)), &permit).await;
     has_begun.set(reclaim.has_begun());
     outcome.show().iter().for_each(|caveat| say(caveat.line()));
     result

@@ -1,6 +1,6 @@
-//! Runs the agent: one round, or the daemon until SIGTERM.
+//! Runs the agent: one backup, or the daemon until SIGTERM.
 
-use super::jobs::{RoundRequest, Worker};
+use super::jobs::{BackupRequest, Worker};
 use crate::config::{CareConfig, Config, machine};
 use crate::context::Context;
 use crate::daemon::cycle::{Cycle, Ending, Job, Settings};
@@ -16,7 +16,7 @@ use crate::report::problems::Kind;
 use crate::report::shared::StateGuard;
 use crate::report::state::{AgentState, Lock, RunHistory, StateError};
 use crate::report::status::Plan;
-use crate::snapshot::RoundReport;
+use crate::snapshot::BackupReport;
 use crate::stores::{files, findings, locks, replica};
 use crate::vaults;
 use holdfast_policies::health;
@@ -38,7 +38,7 @@ const AGENT_START_TIMEOUT: Duration = Duration::from_secs(10);
 pub enum Mode {
     /// By schedule, until SIGTERM.
     Daemon,
-    /// One round now, and the prune that follows it. If an agent runs already, it does the round.
+    /// One backup now, and the prune that follows it. If an agent runs already, it does the backup.
     Once,
     /// The same, and the cluster's history becomes the vault's newest, whoever else writes there.
     TakeOver,
@@ -68,8 +68,8 @@ impl Parts {
 pub enum RunEnd {
     /// It was stopped by a signal.
     Stopped,
-    /// The one round is complete; the agent that was already running may have done it.
-    Round(Box<RoundReport>),
+    /// The one backup is complete; the agent that was already running may have done it.
+    Backup(Box<BackupReport>),
 }
 
 /// Why the agent failed.
@@ -81,7 +81,7 @@ pub enum AgentError {
     /// The port cannot be opened.
     #[error(transparent)]
     Listen(#[from] ListenError),
-    /// The one round failed.
+    /// The one backup failed.
     #[error("the {} failed: {reason}", job.noun())]
     Job {
         /// The job.
@@ -91,7 +91,7 @@ pub enum AgentError {
         /// Its kind.
         kind: Failure,
     },
-    /// SIGTERM came before the one round was complete.
+    /// SIGTERM came before the one backup was complete.
     #[error("stopped by a signal before the {} was complete; no partial snapshot was saved", .0.noun())]
     Interrupted(Job),
     /// The running agent refused the request.
@@ -122,7 +122,7 @@ pub fn run(config: Config, mode: Mode, parts: Parts) -> Result<RunEnd, AgentErro
         match mode {
             Mode::Daemon => daemon(config, parts, terminate).await,
             Mode::Once => once(config, parts, terminate).await,
-            Mode::TakeOver => run_once(config, parts, terminate, RoundRequest::TakeOver).await,
+            Mode::TakeOver => run_once(config, parts, terminate, BackupRequest::TakeOver).await,
         }
     });
     runtime.shutdown_timeout(SHUTDOWN);
@@ -219,7 +219,7 @@ impl Started {
     }
 }
 
-/// Runs one round, and the prune that follows it.
+/// Runs one backup, and the prune that follows it.
 ///
 /// # Errors
 /// See [`AgentError`]. What fails after the snapshot was stored is in the report's warnings.
@@ -228,7 +228,7 @@ pub async fn once(
     parts: Parts,
     terminate: mpsc::Receiver<()>,
 ) -> Result<RunEnd, AgentError> {
-    run_once(config, parts, terminate, RoundRequest::Plain).await
+    run_once(config, parts, terminate, BackupRequest::Plain).await
 }
 
 /// The same as the backup of `holdfast reclaim`.
@@ -240,7 +240,7 @@ pub async fn once_for_reclaim(
     parts: Parts,
     terminate: mpsc::Receiver<()>,
 ) -> Result<RunEnd, AgentError> {
-    run_once(config, parts, terminate, RoundRequest::Reclaim).await
+    run_once(config, parts, terminate, BackupRequest::Reclaim).await
 }
 
 /// Under `holdfast run`, only the member's own agent knows whether its data may be an old one.
@@ -276,29 +276,29 @@ async fn run_once(
     config: Config,
     parts: Parts,
     mut terminate: mpsc::Receiver<()>,
-    request: RoundRequest,
+    request: BackupRequest,
 ) -> Result<RunEnd, AgentError> {
     let (directory, vault) = (config.state_directory.clone(), config.vault.url.clone());
     wait_for_agent_of_member(&config).await?;
     let lock = match Lock::take(&directory) {
         Err(error @ StateError::Locked { .. }) => {
             tracing::info!("An agent already uses this state directory; asking it for a backup.");
-            let message = Request::round(vault, request);
+            let message = Request::backup(vault, request);
             let asking = socket::ask_at(&directory, socket::SOCKET, &message);
             return tokio::select! {
                 answer = asking => end_of(answer, &directory, error).await,
-                Some(()) = terminate.recv() => Err(AgentError::Interrupted(Job::Round)),
+                Some(()) = terminate.recv() => Err(AgentError::Interrupted(Job::Backup)),
             };
         }
         taken => taken?,
     };
     let (context, _guard, state) = prepare((config, Mode::Once), lock.into(), parts.env)?;
-    let mut worker = Worker::for_one_round(context.clone(), parts.drill);
+    let mut worker = Worker::for_one_backup(context.clone(), parts.drill);
     worker.request = Some(request);
     let outcome =
-        one_round(&context, (&mut worker, request), state.run_history(), &mut terminate).await;
-    // The snapshots from before need their locks most while rounds fail.
-    if matches!(outcome, Err(AgentError::Job { .. })) && request != RoundRequest::Reclaim {
+        one_backup(&context, (&mut worker, request), state.run_history(), &mut terminate).await;
+    // The snapshots from before need their locks most while backups fail.
+    if matches!(outcome, Err(AgentError::Job { .. })) && request != BackupRequest::Reclaim {
         tokio::select! {
             _ = locks::extend_once(&context) => {}
             Some(()) = terminate.recv() => {}
@@ -328,17 +328,17 @@ async fn run_once(
     outcome
 }
 
-/// How the round of the agent in `directory` has ended. `locked` is the error for an agent that
+/// How the backup of the agent in `directory` has ended. `locked` is the error for an agent that
 /// accepts no requests.
 async fn end_of(
     answer: Result<Answer, AskError>,
     directory: &Path,
     locked: StateError,
 ) -> Result<RunEnd, AgentError> {
-    let failed = |kind, reason| Err(AgentError::Job { job: Job::Round, reason, kind });
+    let failed = |kind, reason| Err(AgentError::Job { job: Job::Backup, reason, kind });
     match answer {
-        Ok(Answer::Round(summary)) => {
-            Ok(RunEnd::Round(Box::new(summary.into_report(directory).await)))
+        Ok(Answer::Backup(summary)) => {
+            Ok(RunEnd::Backup(Box::new(summary.into_report(directory).await)))
         }
         Ok(Answer::FailedAs(kind, reason)) => failed(kind, reason),
         Ok(Answer::Failed(reason)) => failed(Failure::Other, reason),
@@ -350,22 +350,22 @@ async fn end_of(
     }
 }
 
-async fn one_round(
+async fn one_backup(
     context: &Context,
-    (worker, request): (&mut Worker, RoundRequest),
+    (worker, request): (&mut Worker, BackupRequest),
     mut history: RunHistory,
     terminate: &mut mpsc::Receiver<()>,
 ) -> Result<RunEnd, AgentError> {
     let started = context.env.clock.now();
 
     let done = tokio::select! {
-        done = worker.run(Job::Round) => done,
-        Some(()) = terminate.recv() => return Err(AgentError::Interrupted(Job::Round)),
+        done = worker.run(Job::Backup) => done,
+        Some(()) = terminate.recv() => return Err(AgentError::Interrupted(Job::Backup)),
     };
     history.last_attempt = Some(context.env.clock.now());
     match done.ending {
         Ending::Done | Ending::RecoveryKeyOnly => {
-            (history.last_round, history.failures) = (Some(started), 0);
+            (history.last_backup, history.failures) = (Some(started), 0);
         }
         Ending::Failed | Ending::Abandoned | Ending::Postponed => {
             history.failures = history.failures.saturating_add(1);
@@ -377,12 +377,12 @@ async fn one_round(
             tracing::error!(%error, "Cannot write the state file.");
         }
         let reason = done.error.unwrap_or_else(|| "the reason is unknown".to_owned());
-        return Err(AgentError::Job { job: Job::Round, reason, kind: worker.round_failure });
+        return Err(AgentError::Job { job: Job::Backup, reason, kind: worker.backup_failure });
     };
     // The snapshot is stored. What fails from here on is a warning.
     let (mut unsaved, mut interrupted) = (saved.err(), false);
     // While `reclaim` waits, etcd may refuse writes. The next backup does what is left out.
-    let has_time = request != RoundRequest::Reclaim;
+    let has_time = request != BackupRequest::Reclaim;
     let tidies = has_time && done.ending == Ending::Done;
     if context.config.prune.enabled && tidies {
         tokio::select! {
@@ -407,7 +407,7 @@ async fn one_round(
     }
     report.warnings.extend(interrupted.then(|| "the prune was stopped by a signal".to_owned()));
     report.warnings.extend(unsaved.map(|error| error.to_string()));
-    Ok(RunEnd::Round(Box::new(report)))
+    Ok(RunEnd::Backup(Box::new(report)))
 }
 
 /// Updates the node's files, the replicas and the object locks; a text for each failure.
@@ -417,7 +417,7 @@ async fn tend_stores(context: &Context, worker: &Worker, has_time: bool) -> Vec<
         true => (replica::copy_once(context).await, locks::extend_once(context).await),
         false => Default::default(),
     };
-    // The record says how far each replica has come. The round has reported a failure to write it.
+    // The record says how far each replica has come. The backup has reported a failure to write it.
     drop(worker.record_node().await);
     findings::look(context).await;
     // A backup that is made of flags leaves the status to the cluster's agent.
@@ -462,7 +462,7 @@ fn prepare(
     state.observed.retain(|seen| seen.outcome == health::Outcome::Passed);
     hooks::forget_changed(&mut state, config.hooks.as_ref());
     let now = env.clock.now();
-    match state.last_round_ms {
+    match state.last_backup_ms {
         0 if state.waiting_since_ms == 0 => state.waiting_since_ms = now.as_millisecond(),
         0 => {}
         _ => state.waiting_since_ms = 0,

@@ -2,14 +2,14 @@
 //!
 //! ```text
 //! <stateDirectory>/agent.sock     mode 0600
-//!     request   one line of JSON   {"ask":"round","vault":"s3://backups/prod"}
-//!     answer    one line of JSON   {"round":{"snapshot":12,…}}  {"failed":"…"}  {"refused":"…"}
+//!     request   one line of JSON   {"ask":"backup","vault":"s3://backups/prod"}
+//!     answer    one line of JSON   {"backup":{"snapshot":12,…}}  {"failed":"…"}  {"refused":"…"}
 //! ```
 //!
 //! - Only users who may write the state directory can send requests.
 //! - A request is short and must arrive within [`REQUEST_TIMEOUT`]. At most [`MOST_REQUESTS`] are
 //!   open at once. A request whose client has disconnected is dropped.
-//! - The answer comes when the round or the check is complete.
+//! - The answer comes when the backup or the check is complete.
 //! - The state directory's path may have any length. A socket's address has room for 107 bytes, so
 //!   a longer path is replaced by one through an open handle of the directory.
 
@@ -21,8 +21,8 @@ pub use client::{AskError, ask, ask_at, notify_of_findings};
 pub use server::{Listener, PendingRequest, SocketError, serve};
 
 use crate::daemon::checks::{CheckRequest, Report};
-use crate::daemon::jobs::RoundRequest;
-use crate::daemon::summary::RoundSummary;
+use crate::daemon::jobs::BackupRequest;
+use crate::daemon::summary::BackupSummary;
 use holdfast_api::client::MOST_SOCKET_PATH_BYTES;
 use holdfast_policies::outcome::Failure;
 use serde::{Deserialize, Serialize};
@@ -49,8 +49,9 @@ pub const MEMBER_SOCKET: &str = "member.sock";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "ask", rename_all = "camelCase")]
 pub enum Request {
-    /// Run a round that begins now or later.
-    Round {
+    /// Run a backup that begins now or later.
+    #[serde(rename = "round")]
+    Backup {
         /// The vault in the client's configuration.
         vault: String,
         /// `--take-over`.
@@ -75,11 +76,11 @@ pub enum Request {
 }
 
 impl Request {
-    pub(super) fn round(vault: String, request: RoundRequest) -> Request {
-        Request::Round {
+    pub(super) fn backup(vault: String, request: BackupRequest) -> Request {
+        Request::Backup {
             vault,
-            take_over: request == RoundRequest::TakeOver,
-            is_for_reclaim: request == RoundRequest::Reclaim,
+            take_over: request == BackupRequest::TakeOver,
+            is_for_reclaim: request == BackupRequest::Reclaim,
             reads_kind: true,
         }
     }
@@ -89,15 +90,16 @@ impl Request {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Answer {
-    /// The round is complete.
-    Round(Box<RoundSummary>),
+    /// The backup is complete.
+    #[serde(rename = "round")]
+    Backup(Box<BackupSummary>),
     /// The check is complete.
     Checked(Report),
-    /// The round or the check failed, for this reason.
+    /// The backup or the check failed, for this reason.
     Failed(String),
-    /// The round failed, with this kind and reason. Clients of earlier releases get `Failed`.
+    /// The backup failed, with this kind and reason. Clients of earlier releases get `Failed`.
     FailedAs(Failure, String),
-    /// There will be no round, reload or check, for this reason.
+    /// There will be no backup, reload or check, for this reason.
     Refused(String),
     /// The request was received.
     Noted,

@@ -1,8 +1,8 @@
-//! The short report of a completed round that a running agent sends to `holdfast agent --once`.
+//! The short report of a completed backup that a running agent sends to `holdfast agent --once`.
 
 use crate::report::problems::{Alarm, Kind};
 use crate::report::state::AgentState;
-use crate::snapshot::{Cause, RoundReport, Shortfall};
+use crate::snapshot::{BackupReport, Cause, Shortfall};
 use holdfast_vault::proto::CatalogueEntry;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -11,10 +11,10 @@ use std::time::Duration;
 /// An agent answers first, and then writes its state file. So often is that read, 50 ms apart.
 const STATE_READS: usize = 60;
 
-/// The main facts about a completed round.
+/// The main facts about a completed backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct RoundSummary {
+pub struct BackupSummary {
     /// The snapshot that protects the cluster now.
     pub snapshot: u64,
     /// Its revision.
@@ -43,9 +43,9 @@ pub struct RoundSummary {
     pub shortfalls: Option<Vec<Shortfall>>,
 }
 
-impl RoundSummary {
+impl BackupSummary {
     /// The report of the agent that has this state directory.
-    pub(super) async fn into_report(mut self, directory: &Path) -> RoundReport {
+    pub(super) async fn into_report(mut self, directory: &Path) -> BackupReport {
         if self.shortfalls.is_none() && !(self.alarms.is_empty() && self.warnings.is_empty()) {
             self.shortfalls = Some(self.judged_by(self.saved_state(directory).await.as_ref()));
         }
@@ -64,7 +64,7 @@ impl RoundSummary {
     }
 
     /// An agent of an earlier release sends only texts. Its state file has the ids of the alarms,
-    /// and tells the warnings of the round from the others. All that it does not clear counts.
+    /// and tells the warnings of the backup from the others. All that it does not clear counts.
     fn judged_by(&self, state: Option<&AgentState>) -> Vec<Shortfall> {
         use Kind::{
             ClockSkew, CorruptCluster, LockedFallbackChains, LogIncident, NewTimeline,
@@ -85,18 +85,18 @@ impl RoundSummary {
             let mut known = state.iter().flat_map(|state| state.problems.alarms());
             !known.any(|alarm| alarm.text == **text && is_standing(&alarm))
         });
-        let is_of_round = |text: &&String| {
+        let is_of_backup = |text: &&String| {
             state.is_none_or(|it| it.problems.causes(Kind::BackupWarning, "").contains(text))
         };
-        let found = alarms.chain(self.warnings.iter().filter(is_of_round));
+        let found = alarms.chain(self.warnings.iter().filter(is_of_backup));
         found.map(|text| Cause::Unknown.because(text)).collect()
     }
 }
 
-impl From<&RoundReport> for RoundSummary {
-    fn from(report: &RoundReport) -> RoundSummary {
+impl From<&BackupReport> for BackupSummary {
+    fn from(report: &BackupReport) -> BackupSummary {
         let entry = &report.entry;
-        RoundSummary {
+        BackupSummary {
             snapshot: entry.number,
             revision: entry.revision,
             records: entry.record_count,
@@ -113,9 +113,9 @@ impl From<&RoundReport> for RoundSummary {
     }
 }
 
-impl From<RoundSummary> for RoundReport {
-    fn from(summary: RoundSummary) -> RoundReport {
-        RoundReport {
+impl From<BackupSummary> for BackupReport {
+    fn from(summary: BackupSummary) -> BackupReport {
+        BackupReport {
             entry: CatalogueEntry {
                 number: summary.snapshot,
                 revision: summary.revision,
@@ -149,7 +149,7 @@ mod tests {
         let sent = r#"{"snapshot":2,"revision":9,"records":1,"liveBytes":1,"uploadedBytes":1,
             "stored":true,"endpoint":"a","streamBytes":1,"hashEqual":true,
             "alarms":["restored","lacks records"],"warnings":["no quorum","prune failed"]}"#;
-        let summary: RoundSummary = serde_json::from_str(sent).unwrap();
+        let summary: BackupSummary = serde_json::from_str(sent).unwrap();
         let alarms = [(Kind::NewTimeline, "restored"), (Kind::DamagedMember, "lacks records")];
         let mut state = AgentState::default();
         state.problems.replace(|_| true, alarms.map(|(kind, text)| Alarm::new(kind, text)));
@@ -163,10 +163,10 @@ mod tests {
     fn a_shortfall_keeps_its_weight_on_the_socket_and_other_warnings_are_notes() {
         use Cause::{Policy, Quorum, Unknown, Unsupported};
         for cause in [Quorum, Unsupported, Policy, Unknown] {
-            let mut report = RoundReport { warnings: vec!["other".into()], ..Default::default() };
+            let mut report = BackupReport { warnings: vec!["other".into()], ..Default::default() };
             report.fall_short(cause, Some("own"));
-            let sent = serde_json::to_string(&RoundSummary::from(&report)).unwrap();
-            let read = RoundReport::from(serde_json::from_str::<RoundSummary>(&sent).unwrap());
+            let sent = serde_json::to_string(&BackupSummary::from(&report)).unwrap();
+            let read = BackupReport::from(serde_json::from_str::<BackupSummary>(&sent).unwrap());
             let [other, own] = &read.caveats()[..] else { panic!("{read:?}") };
             assert!(other.is_note() && own.weight() >= Weight::Doubt, "{cause:?}");
         }

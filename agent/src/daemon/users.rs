@@ -58,7 +58,7 @@ pub(super) async fn watch(context: &Context, link: &LogLink) {
             known = present;
         } else if limit.take() {
             tracing::info!("Users or roles have changed; taking a snapshot.");
-            link.round_wanted.notify_one();
+            link.backup_wanted.notify_one();
             known = present;
         }
     }

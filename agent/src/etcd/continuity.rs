@@ -54,14 +54,14 @@ impl std::fmt::Debug for HistoryEnd {
 }
 
 impl HistoryEnd {
-    /// The end of the newest lineage's log with its last object, or else that of the newest
+    /// The end of the newest timeline's log with its last object, or else that of the newest
     /// snapshot. A member must also have a snapshot that is later than the log.
     pub async fn of(
         vault: &Vault,
         log: &Log,
     ) -> Result<(HistoryEnd, Option<Arc<LogSummary>>), SnapshotError> {
         let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
-        let logged = log.end(&latest.lineage_id, MARKS.into()).await?;
+        let logged = log.end(&latest.timeline_id, MARKS.into()).await?;
         let (mut end, last) = HistoryEnd::after(vault, logged).await?;
         if end.revision < latest.revision {
             end.snapshot = Some(Box::new(HistoryEnd::after(vault, None).await?.0));

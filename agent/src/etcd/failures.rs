@@ -127,7 +127,7 @@ pub(crate) fn without(ballots: &[Ballot], members: &[FailedMember]) -> Vec<Ballo
     ballots.iter().filter(|ballot| !members.iter().any(|one| one.is(ballot.id))).cloned().collect()
 }
 
-/// Adds the failures of a round. Removes old ones, and those of the member that gave a stream.
+/// Adds the failures of a backup. Removes old ones, and those of the member that gave a stream.
 pub fn update(
     known: &mut Vec<FailedMember>,
     new: &[FailedMember],

@@ -6,7 +6,7 @@
 //! - A voting follower is preferred to the leader, which has more work.
 //! - A member that lags is asked only if there is no quorum, and the reason says so.
 //! - Between equal members the order of the configuration decides.
-//! - A member whose last stream failed is asked after the others, and only once in a round.
+//! - A member whose last stream failed is asked after the others, and only once in a backup.
 
 use crate::etcd::failures::{FailedMember, RUNBOOK};
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,9 +60,9 @@ pub struct Survey {
     pub probes: Vec<Probe>,
     /// Members with a CORRUPT alarm. An id of 0 means that the alarm names no member.
     pub corrupt: BTreeSet<u64>,
-    /// Members whose stream failed in an earlier round.
+    /// Members whose stream failed in an earlier backup.
     pub failed: Vec<FailedMember>,
-    /// Members whose stream failed in this round, with the error.
+    /// Members whose stream failed in this backup, with the error.
     pub tried: BTreeMap<u64, String>,
     /// Two endpoints whose clusters have the same id, but other leaders and other members.
     pub split: Option<[String; 2]>,
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_failed_is_asked_last_and_once_in_a_round() {
+    fn a_member_that_failed_is_asked_last_and_once_in_a_backup() {
         let all = vec![member(1, |_| ()), member(2, |_| ()), member(3, |_| ())];
         let mut survey = survey(all);
         let reason = "page 7 is damaged".to_owned();

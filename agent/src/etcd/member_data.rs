@@ -59,14 +59,14 @@ impl VaultEnd {
     /// `has_log`: whether the configuration has one.
     ///
     /// # Errors
-    /// The store or the key service has failed.
+    /// The store or the KMS has failed.
     pub async fn read(vault: &Vault, has_log: bool) -> Result<VaultEnd, SnapshotError> {
         let log = Log::list_ends(vault.chain()).await?;
         let (mut records, last) = HistoryEnd::of(vault, &log).await?;
         let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
         let is_overtaken = records.snapshot.is_some();
         let records = records.snapshot.take().map_or(records, |snapshot| *snapshot);
-        let mut runs = log.runs().iter().filter(|run| run.listed.lineage_id == latest.lineage_id);
+        let mut runs = log.runs().iter().filter(|run| run.listed.timeline_id == latest.timeline_id);
         let stored = runs.rfind(|run| !run.numbers.is_empty());
         let stored = stored.map(|run| (run.epoch(), run.numbers.end - 1));
         let readable = last.map(|last| (last.position.epoch, last.position.number));

@@ -1,7 +1,7 @@
 //! How much of a member's snapshot stream has arrived, for the progress line of `holdfast agent
 //! --once`.
 //!
-//! The counters are global, because a process runs one round at a time. Nothing else depends on
+//! The counters are global, because a process runs one backup at a time. Nothing else depends on
 //! them.
 
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -3,7 +3,7 @@
 //!
 //! All members are asked at the same time, after a linearizable read, each within the request
 //! timeout. A member that does not answer is recorded with its error. Passwords and certificates
-//! are read again for every round, so that renewed ones are used.
+//! are read again for every backup, so that renewed ones are used.
 
 use crate::config::EtcdConfig;
 use crate::etcd::member::{self, MemberStatus, Probe, Survey};

@@ -61,7 +61,7 @@ pub(crate) async fn find(config: &EtcdConfig, client: &Client, version: &str) ->
     join_all(asked).await.into_iter().max().unwrap_or(V2Keys::None)
 }
 
-/// The warning of a round. A member that gives no answer does not end an `earlier` one.
+/// The warning of a backup. A member that gives no answer does not end an `earlier` one.
 pub(crate) fn warning(found: V2Keys, was_present: bool) -> Option<String> {
     let text = format!("{LEFT_OUT}; {ADVICE}");
     match found {

@@ -1,4 +1,4 @@
-//! What the revision log, the rounds and the replicas tell each other. None of it is saved: a new
+//! What the revision log, the backups and the replicas tell each other. None of it is saved: a new
 //! process finds the same in the vault and in etcd.
 
 use super::Place;
@@ -31,19 +31,19 @@ pub struct LogLink {
     pub(crate) has_writer_without_lease: Sender<bool>,
     /// etcd's cluster id and raft term, as the watch last saw them.
     pub(super) source: Sender<(u64, u64)>,
-    /// The revision up to which a round needs the log.
+    /// The revision up to which a backup needs the log.
     pub(super) wanted: Sender<i64>,
     /// The revision up to which the log is stored.
     pub(crate) stored: Sender<i64>,
     pub(crate) sealed: Sender<Option<Sealed>>,
-    pub(crate) round_wanted: Notify,
+    pub(crate) backup_wanted: Notify,
     /// Asks for a look at what the other agents have found.
     pub(crate) look_wanted: Notify,
     /// A command on this machine may have found damage.
     pub(crate) check_wanted: Sender<()>,
-    pub(crate) is_in_round: Sender<bool>,
-    /// When the last completed round began, or 0. The state lags while jobs follow each other.
-    pub(crate) last_round_ms: Sender<i64>,
+    pub(crate) is_in_backup: Sender<bool>,
+    /// When the last completed backup began, or 0. The state lags while jobs follow each other.
+    pub(crate) last_backup_ms: Sender<i64>,
 }
 
 /// Who writes the log.
@@ -62,8 +62,8 @@ pub(crate) struct Incident {
     pub(crate) text: String,
     /// The snapshot must have at least this revision.
     pub(crate) revision: i64,
-    /// The lineage that etcd no longer continues.
-    pub(crate) left_lineage: Option<Bytes>,
+    /// The timeline that etcd no longer continues.
+    pub(crate) left_timeline: Option<Bytes>,
 }
 
 /// The newest log object that this agent has sealed.
@@ -82,7 +82,7 @@ pub(crate) struct Sealed {
 
 impl Incident {
     pub(super) fn until(revision: i64, text: String) -> Incident {
-        Incident { text, revision, left_lineage: None }
+        Incident { text, revision, left_timeline: None }
     }
 
     pub(crate) fn alarm(&self) -> Alarm {
@@ -97,7 +97,7 @@ impl LogLink {
 
     /// Whether the vault may hold the history of another cluster.
     pub(crate) fn is_outsider(&self) -> bool {
-        self.has_rival() || self.incident().is_some_and(|open| open.left_lineage.is_some())
+        self.has_rival() || self.incident().is_some_and(|open| open.left_timeline.is_some())
     }
 
     pub(crate) fn has_rival(&self) -> bool {
@@ -114,8 +114,8 @@ impl LogLink {
 
     pub(super) fn add_incident(&self, mut new: Incident) {
         self.incident.send_modify(|open| {
-            match open.take().filter(|_| new.left_lineage.is_none()) {
-                Some(old) if old.left_lineage.is_some() => new = old,
+            match open.take().filter(|_| new.left_timeline.is_none()) {
+                Some(old) if old.left_timeline.is_some() => new = old,
                 Some(old) => new.revision = new.revision.max(old.revision),
                 None => {}
             }

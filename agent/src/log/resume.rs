@@ -65,8 +65,8 @@ async fn catch_up(
     let opening = vaults::open_cluster(&context.config, &context.env, which);
     let vault = tokio::time::timeout(REPLICA_TIMEOUT, opening).await??;
     let head = vault.head();
-    let lineage = head.lineage.as_ref().map(|lineage| &lineage.lineage_id);
-    let listed = head.log_epochs().last().filter(|newest| Some(&newest.lineage_id) == lineage);
+    let timeline = head.timeline.as_ref().map(|timeline| &timeline.timeline_id);
+    let listed = head.log_epochs().last().filter(|newest| Some(&newest.timeline_id) == timeline);
     if listed.is_none_or(|newest| newest.epoch != epoch) {
         return Err("its newest epoch is not this agent's".into());
     }

@@ -75,14 +75,14 @@ pub(crate) async fn is_lease_renewed(client: &Client, vault: &Vault) -> Result<b
     Ok(false)
 }
 
-/// A sign that the log of the vault's lineage goes on.
+/// A sign that the log of the vault's timeline goes on.
 async fn writer_sign(context: &Context, vault: &mut Vault) -> Result<Option<String>, ChainError> {
     let Some(watched) = current_epoch(vault.head()).cloned() else { return Ok(None) };
     let stored = evidence(&context.config, vault, Proof::ClockOrPace).await?;
-    // The successor's agents cannot begin an epoch in this lineage, so a new one counts too.
+    // The successor's agents cannot begin an epoch in this timeline, so a new one counts too.
     vault.refresh().await?;
     let begun = current_epoch(vault.head())
-        .filter(|now| now.lineage_id == watched.lineage_id && now.epoch > watched.epoch);
+        .filter(|now| now.timeline_id == watched.timeline_id && now.epoch > watched.epoch);
     Ok(stored.or(begun.map(|epoch| {
         let (host, time) = (epoch.host_name().escape_debug(), text::time(epoch.begun_ms));
         format!("the agent on {host} took the revision log over at {time}")
@@ -143,7 +143,7 @@ pub(super) async fn evidence(
 /// The same for `holdfast run`.
 ///
 /// # Errors
-/// The store or the key service has failed.
+/// The store or the KMS has failed.
 pub async fn evidence_of_any_cluster(
     config: &Config,
     vault: &mut Vault,
@@ -155,7 +155,7 @@ pub async fn evidence_of_any_cluster(
 /// if the last object is a few seconds old.
 ///
 /// # Errors
-/// The store or the key service has failed.
+/// The store or the KMS has failed.
 pub async fn evidence_of_busy_cluster(
     log: RevisionLogConfig,
     vault: &mut Vault,

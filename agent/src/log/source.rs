@@ -1,6 +1,6 @@
 //! Chooses the member that the log follows, and notices when it differs from the others.
 //!
-//! The log compares only revisions. It asks for a round, which hashes and raises the alarm.
+//! The log compares only revisions. It asks for a backup, which hashes and raises the alarm.
 
 use super::Log;
 use crate::etcd::failures;
@@ -54,7 +54,7 @@ impl Log<'_> {
         }
     }
 
-    /// Whether a round has outvoted this member.
+    /// Whether a backup has outvoted this member.
     pub(super) fn is_outvoted(&self, id: u64) -> bool {
         self.context.outvoted().iter().any(|member| member.is(id))
     }
@@ -64,9 +64,9 @@ impl Log<'_> {
         let ballots = failures::without(all, &outvoted);
         let mut remaining = outvoted.clone();
         failures::forget_replaced(&mut remaining, &voters.ids);
-        let needs_round = vote::has_difference(&ballots) || remaining != outvoted;
-        if !self.has_asked_for_vote.replace(needs_round) && needs_round {
-            self.link.round_wanted.notify_one();
+        let needs_backup = vote::has_difference(&ballots) || remaining != outvoted;
+        if !self.has_asked_for_vote.replace(needs_backup) && needs_backup {
+            self.link.backup_wanted.notify_one();
         }
         let best = vote::preferred(&ballots);
         let is_passed_over = ballots.iter().any(|ballot| ballot.id == id) && !best.contains(&id);

@@ -86,8 +86,8 @@ impl Log<'_> {
         tokio::time::sleep(DRAIN_TIMEOUT).await;
     }
 
-    /// Continues after the last log object of the lineage, or else after the newest snapshot.
-    /// `None`: a new lineage had to begin first, or the last writer had to be watched.
+    /// Continues after the last log object of the timeline, or else after the newest snapshot.
+    /// `None`: a new timeline had to begin first, or the last writer had to be watched.
     async fn take_over(
         &self,
         vault: &mut Vault,
@@ -113,36 +113,29 @@ impl Log<'_> {
             Continuity::Differs(reason) => {
                 lease.keep();
                 let leaving = async {
-                    if self.link.incident().is_none_or(|open| open.left_lineage.is_none()) {
-                        self.leave_lineage(latest.lineage_id.clone(), &reason).await;
+                    if self.link.incident().is_none_or(|open| open.left_timeline.is_none()) {
+                        self.leave_timeline(latest.timeline_id.clone(), &reason).await;
                     }
                     // If this cluster is refused, its other agents should find that out too.
                     lease.resign().await;
                     self.link.incident_closed().await;
                 };
-                // Any agent of this cluster may begin the new lineage.
+                // Any agent of this cluster may begin the new timeline.
                 let poll = self.context.config.timings.chain_poll;
                 tokio::select! {
                     () = leaving => {}
-                    () = until_replaced(vault, &latest.lineage_id, poll) => {}
+                    () = until_replaced(vault, &latest.timeline_id, poll) => {}
                 }
                 return Ok(None);
             }
         };
-        if let Some(settled) = self.link.incident().filter(|open| {
-            open.left_lineage.as_ref().is_some_and(|left| *left != latest.lineage_id)
-        }) {
-            self.link.close(&settled);
-            if self.context.shared.lock().state.failures > 0 {
-                self.link.round_wanted.notify_one();
-            }
-        }
+        self.close_settled_incident(&latest.timeline_id);
         let request = Request::Log { is_doubted, is_compacted, is_identified: end.cluster_id != 0 };
         if !self.is_admitted(vault, lease, request).await? {
             return Ok(None);
         }
         vault.chain().check_head().await?;
-        // The log is worth more. The next round fails for the same reason, which is an alarm.
+        // The log is worth more. The next backup fails for the same reason, which is an alarm.
         if let Err(error) = self.context.vault.ensure_readable(vault).await {
             tracing::warn!(%error, "Cannot make sure that the key file opens the vault.");
         }
@@ -150,7 +143,7 @@ impl Log<'_> {
         let start = last.map_or(from_snapshot, |last| last.message.clone());
         let policy = self.context.policy(vault.chain()).await.map_err(ChainError::from)?;
         let new = NewEpoch {
-            lineage_id: latest.lineage_id,
+            timeline_id: latest.timeline_id,
             after_revision: end.revision,
             served_revision,
             window_ms: policy.window_ms.unwrap_or(millis(self.config.window)),
@@ -173,20 +166,34 @@ impl Log<'_> {
         Ok(Some(Recorder::new(self, writer, &start, end)))
     }
 
+    /// Closes an incident about an earlier timeline than this one.
+    fn close_settled_incident(&self, timeline: &[u8]) {
+        if let Some(settled) = self
+            .link
+            .incident()
+            .filter(|open| open.left_timeline.as_ref().is_some_and(|left| left != timeline))
+        {
+            self.link.close(&settled);
+            if self.context.shared.lock().state.failures > 0 {
+                self.link.backup_wanted.notify_one();
+            }
+        }
+    }
+
     /// Asks for the scheduled backup that this agent has left to a writer that did not take it.
     fn catch_up(&self, taken_ms: i64) {
         let due = Timestamp::from_millisecond(taken_ms).ok();
         let due = due.and_then(|taken| self.context.rounds().next_after(taken));
-        let last_round_ms = self.context.shared.lock().state.last_round_ms;
-        if due.is_some_and(|due| due.as_millisecond() <= last_round_ms) {
-            self.ask_for_round();
+        let last_backup_ms = self.context.shared.lock().state.last_backup_ms;
+        if due.is_some_and(|due| due.as_millisecond() <= last_backup_ms) {
+            self.ask_for_backup();
         }
     }
 
     /// Asks for a backup, unless one is running. One that has failed is repeated anyway.
-    fn ask_for_round(&self) {
-        if self.context.shared.lock().state.failures == 0 && !*self.link.is_in_round.borrow() {
-            self.link.round_wanted.notify_one();
+    fn ask_for_backup(&self) {
+        if self.context.shared.lock().state.failures == 0 && !*self.link.is_in_backup.borrow() {
+            self.link.backup_wanted.notify_one();
         }
     }
 
@@ -246,28 +253,28 @@ impl Log<'_> {
                     return Ok(true);
                 }
                 Admission::Wait(wait @ Wait::Snapshot) => {
-                    self.ask_for_round();
+                    self.ask_for_backup();
                     return Err(LogError::Wait(wait));
                 }
                 Admission::Wait(_) => return Ok(false),
                 Admission::Refuse(Refusal::StillWritten { sign, .. }) => {
                     return Err(self.refuse_twin(own.mark, sign));
                 }
-                // Only a round ends a refusal.
+                // Only a backup ends a refusal.
                 _ => {
                     self.link.has_rival.send_replace(true);
-                    self.ask_for_round();
+                    self.ask_for_backup();
                     return Err(LogError::Refused);
                 }
             }
         }
     }
 
-    /// Keeps this cluster, `own`, from writing until a round finds it to be the vault's.
+    /// Keeps this cluster, `own`, from writing until a backup finds it to be the vault's.
     pub(super) fn refuse_twin(&self, own: ClusterMark, sign: String) -> LogError {
         self.context.shared.lock().state.refused = Some(ClusterMark { is_twin: true, ..own });
         self.link.has_rival.send_replace(true);
-        self.link.round_wanted.notify_one();
+        self.link.backup_wanted.notify_one();
         LogError::Rival(sign)
     }
 
@@ -299,8 +306,8 @@ impl Log<'_> {
             let listed = head.log_epochs().iter().find(|epoch| epoch.epoch == own.epoch);
             self.bundled_epoch.replace(listed.filter(|_| head.packs_log).cloned());
             let is_current =
-                head.lineage.as_ref().is_some_and(|now| now.lineage_id == own.lineage_id);
-            // The writer of another lineage may be in another cluster, with a lease of its own.
+                head.timeline.as_ref().is_some_and(|now| now.timeline_id == own.timeline_id);
+            // The writer of another timeline may be in another cluster, with a lease of its own.
             if is_current && head.epoch > own.epoch {
                 return End::Replaced;
             }
@@ -320,7 +327,7 @@ impl Log<'_> {
                 break;
             }
             let (cluster_id, raft_term) = *self.link.source.borrow();
-            let mark = ClusterMark::new(&own.lineage_id, cluster_id, raft_term);
+            let mark = ClusterMark::new(&own.timeline_id, cluster_id, raft_term);
             self.context.shared.lock().state.follow(ClusterMark { epoch: own.epoch, ..mark });
             let newer = commits.wait_for(|newest| *newest > head.number);
             drop(tokio::time::timeout(poll, newer).await);
@@ -329,11 +336,11 @@ impl Log<'_> {
     }
 }
 
-/// Waits until the vault has another lineage.
-async fn until_replaced(vault: &mut Vault, lineage: &[u8], poll: Duration) {
-    while vault.head().lineage.as_ref().is_some_and(|now| now.lineage_id == lineage) {
+/// Waits until the vault has another timeline.
+async fn until_replaced(vault: &mut Vault, timeline: &[u8], poll: Duration) {
+    while vault.head().timeline.as_ref().is_some_and(|now| now.timeline_id == timeline) {
         tokio::time::sleep(poll / 3).await;
-        // The rounds report a store that is away.
+        // The backups report a store that is away.
         let _ = vault.poll().await;
     }
 }

@@ -99,7 +99,7 @@ struct Session {
 }
 
 impl Recorder<'_> {
-    /// Records until the agent ends, sealing fails, or a new lineage has begun because etcd left
+    /// Records until the agent ends, sealing fails, or a new timeline has begun because etcd left
     /// this one.
     pub(super) async fn run(&mut self) -> Result<End, ChainError> {
         let mut attempts = self.log.context.attempts(Kind::LogWatch, "");
@@ -115,7 +115,7 @@ impl Recorder<'_> {
             match error {
                 Interruption::Seal(error) => return Err(error),
                 Interruption::OtherHistory(_) => {
-                    self.log.leave_lineage(self.writer.last().lineage_id.clone(), &text).await;
+                    self.log.leave_timeline(self.writer.last().timeline_id.clone(), &text).await;
                     break;
                 }
                 // A compaction may have removed records of its own revision too.

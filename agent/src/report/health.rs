@@ -1,5 +1,5 @@
 //! The agent's state as observations, and the verdict on them as `/healthz`, the hooks and the
-//! metrics show it. A process that has just started gets two scheduled rounds for its first one.
+//! metrics show it. A process that has just started gets two scheduled backups for its first one.
 
 use crate::report::problems::{Class, Kind, Source};
 use crate::report::state::AgentState;
@@ -12,13 +12,13 @@ use jiff::{SignedDuration, Timestamp};
 use sha2::{Digest, Sha256};
 use std::fmt::Write as _;
 
-/// Added to the time of two scheduled rounds, because a round itself takes time.
-pub(crate) const ROUND_ALLOWANCE: SignedDuration = SignedDuration::from_mins(10);
+/// Added to the time of two scheduled backups, because a backup itself takes time.
+pub(crate) const BACKUP_ALLOWANCE: SignedDuration = SignedDuration::from_mins(10);
 
 /// The agent's state, and what is known of this process alone.
 #[derive(Debug, Clone, Copy)]
 pub struct Health<'a> {
-    /// Alarms, the last round, the last drill, warnings.
+    /// Alarms, the last backup, the last drill, warnings.
     pub state: &'a AgentState,
     /// When the process started.
     pub started: Timestamp,
@@ -42,7 +42,7 @@ pub struct Problem {
 pub struct HealthReport {
     /// Whether there is no problem.
     pub ok: bool,
-    /// One line: the first problem, or when the last round began.
+    /// One line: the first problem, or when the last backup began.
     pub reason: String,
     /// All problems.
     pub problems: Vec<Problem>,
@@ -51,7 +51,7 @@ pub struct HealthReport {
 }
 
 impl Problem {
-    /// An id that stays the same from round to round. Digits in the text are left out, because
+    /// An id that stays the same from backup to backup. Digits in the text are left out, because
     /// they change while the cause stays.
     pub fn id(&self) -> String {
         released_id(self.kind.class(), &self.text)
@@ -93,8 +93,8 @@ impl Health<'_> {
         let mut add = |check, text: String| {
             all.push(Observation::failed(check, Subject::Agent(state.agent_id), text));
         };
-        if is_overdue(self.last_round().unwrap_or(self.started), rounds, now) {
-            add(Check::Schedule, self.describe_last_round(true));
+        if is_overdue(self.last_backup().unwrap_or(self.started), rounds, now) {
+            add(Check::Schedule, self.describe_last_backup(true));
         } else if state.failures > 0 {
             add(Check::LastRound, self.describe_failures());
         }
@@ -135,9 +135,9 @@ impl Health<'_> {
         let problems = Vec::from_iter(verdict.problems.iter().map(|found| self.problem(found)));
         let reason = match problems.first() {
             Some(first) => self.first_line(first),
-            None => one_line(&self.describe_last_round(false)),
+            None => one_line(&self.describe_last_backup(false)),
         };
-        // The first line has its own failed rounds.
+        // The first line has its own failed backups.
         let is_shown = |found: &&Observation| {
             (found.check, found.agent) != (Check::LastRound, self.state.agent_id)
         };
@@ -146,7 +146,7 @@ impl Health<'_> {
         HealthReport { ok: problems.is_empty(), reason, problems, warnings }
     }
 
-    /// The problems that hooks report: those of `report`, and rounds that failed `after` times in
+    /// The problems that hooks report: those of `report`, and backups that failed `after` times in
     /// a row, long before the recovery point is too old.
     pub(crate) fn problems_for_hooks(&self, report: &HealthReport, after: u32) -> Vec<Problem> {
         let mut problems = report.problems.clone();
@@ -182,16 +182,16 @@ impl Health<'_> {
         }
     }
 
-    fn last_round(&self) -> Option<Timestamp> {
-        self.state.run_history().last_round
+    fn last_backup(&self) -> Option<Timestamp> {
+        self.state.run_history().last_backup
     }
 
-    fn describe_last_round(&self, late: bool) -> String {
+    fn describe_last_backup(&self, late: bool) -> String {
         let error = match self.state.last_error.as_str() {
             "" => String::new(),
             error => format!("; {} attempts failed, the last: {error}", self.state.failures),
         };
-        match self.last_round() {
+        match self.last_backup() {
             Some(last) => format!("the last completed round began {last}{error}"),
             None if late => {
                 format!("no round was completed since the start at {}{error}", self.started)
@@ -201,22 +201,22 @@ impl Health<'_> {
     }
 }
 
-/// Whether two scheduled rounds and [`ROUND_ALLOWANCE`] have passed since a moment.
+/// Whether two scheduled backups and [`BACKUP_ALLOWANCE`] have passed since a moment.
 pub fn is_overdue(since: Timestamp, rounds: &Schedule, now: Timestamp) -> bool {
     overdue_at(since.min(now), rounds).is_some_and(|moment| now > moment)
 }
 
-/// Whether at most one round was due since a snapshot.
+/// Whether at most one backup was due since a snapshot.
 pub(crate) fn keeps_schedule(taken_ms: i64, rounds: &Schedule, now: Timestamp) -> bool {
     let taken = Timestamp::from_millisecond(taken_ms).ok().filter(|taken| *taken <= now);
     let second = taken.and_then(|taken| rounds.next_after(rounds.next_after(taken)?));
     second.is_some_and(|second| now < second)
 }
 
-/// When two scheduled rounds and [`ROUND_ALLOWANCE`] will have passed.
+/// When two scheduled backups and [`BACKUP_ALLOWANCE`] will have passed.
 pub(crate) fn overdue_at(since: Timestamp, rounds: &Schedule) -> Option<Timestamp> {
     let second = rounds.next_after(since).and_then(|tick| rounds.next_after(tick))?;
-    second.checked_add(ROUND_ALLOWANCE).ok()
+    second.checked_add(BACKUP_ALLOWANCE).ok()
 }
 
 impl HealthReport {
@@ -263,9 +263,9 @@ mod tests {
         Schedule::parse("0 * * * *", &Zone::utc()).unwrap()
     }
 
-    /// A state whose last completed round began at this minute.
+    /// A state whose last completed backup began at this minute.
     fn completed(minutes: i64) -> AgentState {
-        AgentState { last_round_ms: at(minutes).as_millisecond(), ..AgentState::default() }
+        AgentState { last_backup_ms: at(minutes).as_millisecond(), ..AgentState::default() }
     }
 
     fn alarm(text: &str) -> Alarm {
@@ -288,12 +288,12 @@ mod tests {
     }
 
     #[test]
-    fn health_fails_ten_minutes_after_the_second_missed_round() {
+    fn health_fails_ten_minutes_after_the_second_missed_backup() {
         let mut state = AgentState::default();
         assert!(evaluate(&state, &[], 5, 6).ok);
         assert!(evaluate(&state, &[], 5, 130).ok);
         assert!(!evaluate(&state, &[], 5, 131).ok);
-        state.last_round_ms = at(60).as_millisecond();
+        state.last_backup_ms = at(60).as_millisecond();
         assert!(evaluate(&state, &[], 5, 190).ok);
         (state.failures, state.last_error) = (3, "store: no route".into());
         let report = evaluate(&state, &[], 5, 191);
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn hooks_report_failed_rounds_before_the_recovery_point_is_old() {
+    fn hooks_report_failed_backups_before_the_recovery_point_is_old() {
         let mut state = completed(0);
         let reported = |state: &AgentState, minutes, after| {
             let health = Health { state, started: at(0), damaged: &[] };

@@ -9,7 +9,7 @@
 //!   only while the main loop keeps it up to date.
 //! - "etcd needs care" is a second state, told in the same way. It is no sign of life.
 //! - Deletions, new keys and shortfalls are no state: each is told once, and not after a restart.
-//! - A hook that hangs delays no round and ends with its timeout.
+//! - A hook that hangs delays no backup and ends with its timeout.
 //! - No log line contains addresses, headers or keys.
 //!
 //! A stop or reload loses undelivered deletion messages, and a failover may repeat one.
@@ -46,7 +46,7 @@ use webhook::Webhook;
 
 /// Attempts to report one change. Together they take most of an hour.
 const MOST_ATTEMPTS: u32 = 14;
-/// The same for a process that ends after its round.
+/// The same for a process that ends after its backup.
 const MOST_ATTEMPTS_AT_ONCE: u32 = 3;
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(600);
@@ -313,7 +313,7 @@ async fn repeat(
     }
 }
 
-/// Reports the status after the one round of a process.
+/// Reports the status after the one backup of a process.
 pub async fn notify_once(config: &Config, shared: &Shared, status: &HookStatus) {
     let Some(hooks) = &config.hooks else { return };
     let care = shared.lock().care_for_hooks().map(|found| status.of_care(&found));
@@ -382,7 +382,7 @@ async fn notify(hook: &Hook, config: &Config, shared: &Shared, status: &HookStat
                 return false;
             }
         }
-    } else if notified == status.kinds || !status.has_completed_round {
+    } else if notified == status.kinds || !status.has_completed_backup {
         return true;
     }
     remember(&name, config, shared, status.kinds.clone());

@@ -115,7 +115,7 @@ impl Metrics {
         certificates::update(&self.certificate_expiries, files);
     }
 
-    /// Records how long a step of a round took.
+    /// Records how long a step of a backup took.
     pub fn step(&self, step: &str, took: Duration) {
         self.step_seconds.with_label_values(&[step]).set(took.as_secs_f64());
     }
@@ -187,7 +187,7 @@ impl Metrics {
         self.failures_in_a_row.set(state.failures.into());
         if let Some(mark) = &state.snapshot {
             self.recovery_point.set(seconds(mark.taken_ms));
-            self.last_success.set(seconds(state.last_round_ms));
+            self.last_success.set(seconds(state.last_backup_ms));
             self.snapshot.set(gauge(mark.number));
             self.revision.set(mark.revision);
         }

@@ -136,7 +136,7 @@ impl CurrentState {
         Ok(())
     }
 
-    /// Whether the status is that of another daemon, whose next round is still to come.
+    /// Whether the status is that of another daemon, whose next backup is still to come.
     pub(crate) fn has_other_writer(&self, now: Timestamp) -> bool {
         let other = self
             .seen

@@ -5,7 +5,7 @@
 //! - A file that cannot be read is an error and never counts as an empty state, because the witness
 //!   is what detects a store that was rolled back.
 //! - One agent at a time uses a state directory ([`Lock`]).
-//! - Files get the directory's owner, so that a round run by root does not lock out the service's
+//! - Files get the directory's owner, so that a backup run by root does not lock out the service's
 //!   user.
 
 use super::problems::{Kind, Problems};
@@ -93,16 +93,16 @@ pub struct AgentState {
     /// The name of the witness's cluster, if it has one.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cluster_name: String,
-    /// When the last completed round began, milliseconds since 1970; 0: never.
-    #[serde(default)]
-    pub last_round_ms: i64,
+    /// When the last completed backup began, milliseconds since 1970; 0: never.
+    #[serde(default, rename = "lastRoundMs")]
+    pub last_backup_ms: i64,
     /// When the last attempt ended, milliseconds since 1970.
     #[serde(default)]
     pub last_attempt_ms: i64,
-    /// When the last completed round began that read the member's whole database; 0: never.
+    /// When the last completed backup began that read the member's whole database; 0: never.
     #[serde(default)]
     pub last_whole_ms: i64,
-    /// Attempts that failed since the last completed round.
+    /// Attempts that failed since the last completed backup.
     #[serde(default)]
     pub failures: u32,
     /// Why the last attempt failed; empty after a success.
@@ -142,10 +142,10 @@ pub struct AgentState {
     /// The beginning and the end of each hole in the window that the hooks were told of.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub holes: Vec<(i64, i64)>,
-    /// The lineage in which this agent last saw its cluster.
+    /// The timeline in which this agent last saw its cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub followed: Option<ClusterMark>,
-    /// The lineage that its cluster was last not allowed to displace.
+    /// The timeline that its cluster was last not allowed to displace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<ClusterMark>,
     /// Its cluster, if that was found to continue no state of the vault.
@@ -167,7 +167,7 @@ pub struct AgentState {
     /// The first commit whose snapshot was not read back yet; `None`: all were.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unverified_from: Option<u64>,
-    /// Since when the agent has waited for its first completed round, milliseconds since 1970; 0:
+    /// Since when the agent has waited for its first completed backup, milliseconds since 1970; 0:
     /// there was one, or no agent has started yet.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub waiting_since_ms: i64,
@@ -201,11 +201,11 @@ fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
 /// The results of earlier jobs, which survive a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RunHistory {
-    /// When the last completed round began.
-    pub last_round: Option<Timestamp>,
+    /// When the last completed backup began.
+    pub last_backup: Option<Timestamp>,
     /// When the last attempt ended.
     pub last_attempt: Option<Timestamp>,
-    /// Attempts that failed since the last completed round.
+    /// Attempts that failed since the last completed backup.
     pub failures: u32,
     /// When the last drill began that was not stopped.
     pub last_drill: Option<Timestamp>,
@@ -213,28 +213,29 @@ pub struct RunHistory {
     pub failed_drills: u32,
 }
 
-/// A cluster, and a lineage of the vault.
+/// A cluster, and a timeline of the vault.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClusterMark {
-    /// The lineage's id in hex.
-    pub lineage: String,
+    /// The timeline's id in hex.
+    #[serde(rename = "lineage")]
+    pub timeline: String,
     /// etcd's cluster id in hex.
     pub cluster_id: String,
     /// Its raft term; 0 after a time in which the agent could not reach it or the store.
     pub raft_term: u64,
-    /// The last epoch of the lineage's log that this agent wrote; 0: none.
+    /// The last epoch of the timeline's log that this agent wrote; 0: none.
     pub epoch: u64,
-    /// It was refused although it had that lineage's history, as a copy of a member's disk has.
+    /// It was refused although it had that timeline's history, as a copy of a member's disk has.
     #[serde(skip_serializing_if = "is_zero")]
     pub is_twin: bool,
 }
 
 impl ClusterMark {
     /// Without an epoch.
-    pub fn new(lineage: &[u8], cluster_id: u64, raft_term: u64) -> ClusterMark {
-        let (lineage, cluster_id) = (hex(lineage), format!("{cluster_id:x}"));
-        ClusterMark { lineage, cluster_id, raft_term, epoch: 0, is_twin: false }
+    pub fn new(timeline: &[u8], cluster_id: u64, raft_term: u64) -> ClusterMark {
+        let (timeline, cluster_id) = (hex(timeline), format!("{cluster_id:x}"));
+        ClusterMark { timeline, cluster_id, raft_term, epoch: 0, is_twin: false }
     }
 
     pub(crate) fn is_cluster_of(&self, other: Option<&ClusterMark>) -> bool {
@@ -450,7 +451,7 @@ impl AgentState {
 
     /// Records where the agent has seen its cluster.
     pub fn follow(&mut self, mut mark: ClusterMark) {
-        let before = self.followed.take().filter(|before| before.lineage == mark.lineage);
+        let before = self.followed.take().filter(|before| before.timeline == mark.timeline);
         mark.epoch = mark.epoch.max(before.map_or(0, |before| before.epoch));
         (self.followed, self.refused) = (Some(mark), None);
     }
@@ -460,11 +461,12 @@ impl AgentState {
         own.is_cluster_of(self.refused.as_ref()) || own.is_cluster_of(self.unrelated.as_ref())
     }
 
-    /// Whether a round has found that its cluster is not the vault's, or is the vault's and has
+    /// Whether a backup has found that its cluster is not the vault's, or is the vault's and has
     /// lost its data.
     pub(crate) fn is_history_settled(&self) -> bool {
         let marks = self.followed.as_ref().zip(self.unrelated.as_ref());
-        self.refused.is_some() || marks.is_some_and(|(own, emptied)| own.lineage == emptied.lineage)
+        self.refused.is_some()
+            || marks.is_some_and(|(own, emptied)| own.timeline == emptied.timeline)
     }
 
     /// Records that the cluster may have been given up for lost meanwhile.
@@ -498,7 +500,7 @@ impl AgentState {
     pub fn run_history(&self) -> RunHistory {
         let moment = |ms: i64| (ms > 0).then(|| Timestamp::from_millisecond(ms).ok()).flatten();
         RunHistory {
-            last_round: moment(self.last_round_ms),
+            last_backup: moment(self.last_backup_ms),
             last_attempt: moment(self.last_attempt_ms),
             failures: self.failures,
             last_drill: moment(self.last_drill_ms),
@@ -520,7 +522,7 @@ impl AgentState {
     /// Takes over the run history of `cycle.rs`.
     pub fn set_run_history(&mut self, history: &RunHistory) {
         let ms = |moment: Option<Timestamp>| moment.map_or(0, Timestamp::as_millisecond);
-        self.last_round_ms = ms(history.last_round);
+        self.last_backup_ms = ms(history.last_backup);
         self.last_attempt_ms = ms(history.last_attempt);
         self.failures = history.failures;
         self.last_drill_ms = ms(history.last_drill);
@@ -542,7 +544,7 @@ mod tests {
             ..AgentState::default()
         };
         let now = Timestamp::from_millisecond(1_700_000_000_123).unwrap();
-        let history = RunHistory { last_round: Some(now), failures: 2, ..RunHistory::default() };
+        let history = RunHistory { last_backup: Some(now), failures: 2, ..RunHistory::default() };
         state.set_run_history(&history);
         state.save(directory.path()).unwrap();
         let read = AgentState::load(directory.path()).unwrap();

@@ -1,9 +1,9 @@
 //! Writes the agent's observations into its own object in the vault. The log's writer, or without a
-//! log whoever runs rounds, also writes the status: its schedule, and the whole verdict for earlier
-//! versions.
+//! log whoever runs backups, also writes the status: its schedule, and the whole verdict for
+//! earlier versions.
 //!
 //! Both are written only when they have changed, and during a job only when the problems have. So a
-//! bucket that keeps versions gets few of them. Writing delays no round, and a failed write is
+//! bucket that keeps versions gets few of them. Writing delays no backup, and a failed write is
 //! repeated.
 
 use super::health::overdue_at;
@@ -22,7 +22,7 @@ use holdfast_vault::care::{Finding, Report, Room};
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::locks::lock_margin_ms;
 use holdfast_vault::log::Place;
-use holdfast_vault::proto::{self, FailedDrill, LastRound, LogPosition, Origin, Status};
+use holdfast_vault::proto::{self, FailedDrill, LastBackup, LogPosition, Origin, Status};
 use holdfast_vault::status::{read, write};
 use jiff::Timestamp;
 use std::sync::Arc;
@@ -45,8 +45,8 @@ const LEASE_MARGIN: Duration = Duration::from_secs(15);
 pub struct Plan {
     /// The agent's host name.
     pub host: String,
-    /// The next round.
-    pub round: Option<Timestamp>,
+    /// The next backup.
+    pub backup: Option<Timestamp>,
     /// The next drill.
     pub drill: Option<Timestamp>,
     /// Whether this process runs by a schedule. Without one, nobody can say when a snapshot is too
@@ -97,7 +97,7 @@ impl Plan {
 pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timestamp) -> Status {
     let (state, health) = (&current.state, current.health());
     let ms = |moment: Option<Timestamp>| moment.map_or(0, Timestamp::as_millisecond);
-    let last = state.run_history().last_round;
+    let last = state.run_history().last_backup;
     let overdue = last.filter(|_| plan.is_scheduled).and_then(|last| overdue_at(last, rounds));
     let log_epoch = plan.log_end.filter(|_| !plan.has_stopped).map(|((epoch, _), _)| epoch);
     let origin = Origin {
@@ -105,7 +105,7 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
         host: plan.host.clone(),
         found_ms: 0,
         log_epoch,
-        next_run_ms: ms(plan.round),
+        next_run_ms: ms(plan.backup),
     };
     let mut problems: Vec<proto::Problem> = health
         .problems_and_warnings(rounds, now)
@@ -123,7 +123,7 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
         agent: state.agent_id,
         host: plan.host.clone(),
         agent_version: env!("CARGO_PKG_VERSION").to_owned(),
-        next_run_ms: ms(plan.round),
+        next_run_ms: ms(plan.backup),
         overdue_ms: ms(overdue),
         next_drill_ms: ms(plan.drill),
         log_overdue_ms: plan.log_overdue.map_or(0, millis),
@@ -139,7 +139,7 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
         sensitive_prefixes: plan.sensitive_prefixes,
         lock_margin_ms: plan.lock_margin_ms,
         receivers: plan.receivers.published(state),
-        last_round: last_round(current),
+        last_backup: last_backup(current),
         problems,
         failed_drill: state.drill_failure.as_ref().map(|failure| FailedDrill {
             ended_ms: failure.at_ms,
@@ -175,7 +175,7 @@ fn observations(
                 if is_running {
                     add(&seen, millis(plan.renewal * 2 + LEASE_MARGIN));
                 }
-                // Once this agent is gone, the next round of any other takes the place of its own.
+                // Once this agent is gone, the next backup of any other takes the place of its own.
                 if matches!(seen.check, Check::Round | Check::History)
                     || !is_running && Check::OF_ROUND.contains(&seen.check)
                 {
@@ -187,7 +187,7 @@ fn observations(
     all
 }
 
-fn last_round(current: &CurrentState) -> Option<LastRound> {
+fn last_backup(current: &CurrentState) -> Option<LastBackup> {
     let state = &current.state;
     let completed = state.failures == 0;
     let snapshot = state.snapshot.as_ref();
@@ -196,8 +196,8 @@ fn last_round(current: &CurrentState) -> Option<LastRound> {
         (true, Some(mark)) => format!("snapshot {}, revision {}", mark.number, mark.revision),
         (true, None) => String::new(),
     };
-    (state.last_attempt_ms > 0).then(|| LastRound {
-        started_ms: if completed { state.last_round_ms } else { state.last_started_ms },
+    (state.last_attempt_ms > 0).then(|| LastBackup {
+        started_ms: if completed { state.last_backup_ms } else { state.last_started_ms },
         ended_ms: state.last_attempt_ms,
         completed,
         outcome,
@@ -444,11 +444,11 @@ impl Pending {
 }
 
 /// Only the status shows a lost end of the log or a lost newest commit. So what it says of them
-/// stays until this agent knows better, or has completed a round since.
+/// stays until this agent knows better, or has completed a backup since.
 fn keep_evidence(status: &mut Status, before: Status) {
-    let round = status.last_round.as_ref();
+    let backup = status.last_backup.as_ref();
     if status.has_stopped
-        || round.is_some_and(|round| round.completed && round.ended_ms >= before.written_ms)
+        || backup.is_some_and(|backup| backup.completed && backup.ended_ms >= before.written_ms)
     {
         return;
     }
@@ -475,14 +475,14 @@ mod tests {
     use holdfast_vault::chain::Witness;
 
     #[test]
-    fn what_shows_a_loss_stays_until_a_later_round_is_completed() {
+    fn what_shows_a_loss_stays_until_a_later_backup_is_completed() {
         let log_end = Some(LogPosition { epoch: 2, ..LogPosition::default() });
         let before = Status { written_ms: 10, head_number: 7, log_end, ..Status::default() };
         for (completed, ended_ms, kept) in
             [(true, 9, (7, Some(2))), (false, 11, (7, Some(2))), (true, 11, (5, None))]
         {
-            let last_round = Some(LastRound { completed, ended_ms, ..LastRound::default() });
-            let mut status = Status { head_number: 5, last_round, ..Status::default() };
+            let last_backup = Some(LastBackup { completed, ended_ms, ..LastBackup::default() });
+            let mut status = Status { head_number: 5, last_backup, ..Status::default() };
             keep_evidence(&mut status, before.clone());
             assert_eq!((status.head_number, log_epoch(&status)), kept);
         }
@@ -500,7 +500,7 @@ mod tests {
         let mut state = AgentState {
             witness: Some(Witness::new("ab".into(), 0, 7, &[3; 32], 99)),
             snapshot: Some(SnapshotMark { number: 6, revision: 99, taken_ms: 5 }),
-            last_round_ms: hour(0).as_millisecond(),
+            last_backup_ms: hour(0).as_millisecond(),
             last_attempt_ms: hour(0).as_millisecond() + 9,
             ..AgentState::default()
         };
@@ -513,13 +513,13 @@ mod tests {
         };
         let first = ids(&current);
         current.state.note_problems(first.clone().into_iter(), 77);
-        // The same finding in the next round.
+        // The same finding in the next backup.
         current.state.problems.replace(|_| true, vanished(8));
         assert_eq!(first, ids(&current));
         current.state.problems.set(Kind::Prune, "", ["denied".into()]);
         let second = ids(&current);
         current.state.note_problems(second.into_iter(), 99);
-        let plan = Plan { round: Some(hour(1)), is_scheduled: true, ..Plan::default() };
+        let plan = Plan { backup: Some(hour(1)), is_scheduled: true, ..Plan::default() };
         let written = status(&current, &rounds, plan, hour(0));
         assert_eq!(written.next_run_ms, hour(1).as_millisecond());
         assert_eq!(written.overdue_ms, hour(2).as_millisecond() + 600_000);
@@ -535,8 +535,8 @@ mod tests {
                 ("the last prune failed: denied", 99)
             ]
         );
-        let round = written.last_round.unwrap();
-        assert!(round.completed && round.snapshot == 6 && round.outcome.contains("revision 99"));
+        let backup = written.last_backup.unwrap();
+        assert!(backup.completed && backup.snapshot == 6 && backup.outcome.contains("revision 99"));
         assert_eq!(status(&current, &rounds, Plan::default(), hour(0)).overdue_ms, 0);
     }
 }

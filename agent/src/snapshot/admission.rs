@@ -3,7 +3,7 @@
 use super::old_keys::{Processes, compacted_end, compare_old_keys};
 use super::recognition::Recognition;
 use super::take::Target;
-use super::{MemberSnapshot, Round, RoundError};
+use super::{Backup, BackupError, MemberSnapshot};
 use crate::admission::{
     Admission, Agent, Cluster, Doubt, Examination, Facts, Refusal, Request, Wait, admit,
 };
@@ -55,7 +55,7 @@ impl Examined<'_> {
         }
     }
 
-    async fn recognition(&mut self, vault: &mut Vault) -> Result<&Recognition, RoundError> {
+    async fn recognition(&mut self, vault: &mut Vault) -> Result<&Recognition, BackupError> {
         let known = match self.recognition.take() {
             Some(known) => known,
             None => Recognition::collect(vault, self.taken).await?,
@@ -64,14 +64,14 @@ impl Examined<'_> {
     }
 }
 
-impl Round<'_> {
+impl Backup<'_> {
     /// Asks for an admission. Without a snapshot, a member is chosen as soon as a fact needs one.
     pub(super) async fn admit(
         &self,
         vault: &mut Vault,
         request: Request<'_>,
         mut examined: Option<&mut Examined<'_>>,
-    ) -> Result<Granted, RoundError> {
+    ) -> Result<Granted, BackupError> {
         let mut facts = Facts { agent: self.agent(vault), ..Facts::new(vault, &self.state) };
         let mut member =
             examined.as_ref().map(|it| (it.taken.client.clone(), it.taken.choice.clone()));
@@ -87,7 +87,7 @@ impl Round<'_> {
                     return Ok(Granted { differs: Some(reason), doubt: None, is_confirmed });
                 }
                 (Admission::Wait(wait), Some((_, choice)), _) => {
-                    return Err(postponed(choice, wait));
+                    return Err(postponed(choice, &wait));
                 }
                 (Admission::Refuse(refusal), Some((_, Choice { status, .. })), _) => {
                     let own = Cluster::new(&facts.head, status.cluster_id, status.raft_term);
@@ -95,7 +95,7 @@ impl Round<'_> {
                     return Err(refusal.into());
                 }
                 (Admission::Ask(question), Some((client, _)), _) => {
-                    rival::answer::<RoundError>(self.context, vault, client, question, &mut facts)
+                    rival::answer::<BackupError>(self.context, vault, client, question, &mut facts)
                         .await?;
                 }
                 (Admission::Examine(examination), _, Some(examined)) => {
@@ -107,7 +107,7 @@ impl Round<'_> {
                     member = Some((client, choice));
                 }
                 (Admission::Examine(needed), Some(_), None) => {
-                    return Err(RoundError::Thread(format!("{needed:?} needs a snapshot")));
+                    return Err(BackupError::Thread(format!("{needed:?} needs a snapshot")));
                 }
             }
         }
@@ -115,7 +115,7 @@ impl Round<'_> {
 
     fn agent(&self, vault: &Vault) -> Agent {
         let newest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
-        let left = self.link.incident().and_then(|open| open.left_lineage);
+        let left = self.link.incident().and_then(|open| open.left_timeline);
         let (rounds, now) = (self.context.rounds(), self.context.env.clock.now());
         Agent {
             takes_over: self.takes_over,
@@ -124,7 +124,7 @@ impl Round<'_> {
             has_log: self.config.revision_log.is_some(),
             is_undecided: self.link.role() == Role::Undecided,
             has_rival: self.link.has_rival(),
-            has_left_timeline: left == Some(newest.lineage_id),
+            has_left_timeline: left == Some(newest.timeline_id),
             is_on_schedule: keeps_schedule(newest.taken_ms, &rounds, now),
         }
     }
@@ -133,7 +133,7 @@ impl Round<'_> {
     fn identify(&self, facts: &mut Facts<'_>, Choice { status, .. }: &Choice) {
         let cluster = Cluster::new(&facts.head, status.cluster_id, status.raft_term);
         let (own, current) = (&cluster.mark, self.context.shared.lock());
-        let here = current.state.unrelated.as_ref().filter(|known| known.lineage == own.lineage);
+        let here = current.state.unrelated.as_ref().filter(|known| known.timeline == own.timeline);
         let is_elsewhere = is_refused(&current.seen.evidence.records, &own.cluster_id, self.now_ms);
         facts.answers.is_refused_by_any = Some(own.is_cluster_of(here) || is_elsewhere);
         facts.answers.cluster = Some(cluster);
@@ -146,7 +146,7 @@ impl Round<'_> {
         examined: &mut Examined<'_>,
         examination: Examination,
         facts: &mut Facts<'_>,
-    ) -> Result<(), RoundError> {
+    ) -> Result<(), BackupError> {
         let (taken, stored) = (examined.taken, facts.answers.stored.clone().unwrap_or_default());
         let answers = &mut facts.answers;
         match examination {
@@ -193,7 +193,7 @@ impl Round<'_> {
         &self,
         members: &[Member],
         own: &Choice,
-    ) -> Result<Vec<Occupied>, RoundError> {
+    ) -> Result<Vec<Occupied>, BackupError> {
         let login = client_config(&self.config.etcd)?;
         // A new client reads the certificates again, as those for the old addresses will.
         let client = Client::lazy(login.at(&own.endpoint))?;
@@ -204,7 +204,7 @@ impl Round<'_> {
     }
 
     /// Keeps a refusal in the agent's state.
-    async fn remember(&self, refusal: &Refusal, own: ClusterMark) -> Result<(), RoundError> {
+    async fn remember(&self, refusal: &Refusal, own: ClusterMark) -> Result<(), BackupError> {
         if let Refusal::Majority(silent) = refusal {
             self.doubt_majority(silent).await?;
         }
@@ -225,11 +225,11 @@ impl Round<'_> {
         vault: &mut Vault,
         doubt: Option<Doubt>,
         alarms: &mut Vec<Alarm>,
-    ) -> Result<(), RoundError> {
+    ) -> Result<(), BackupError> {
         match doubt {
             None => {}
             Some(Doubt::Unproven(text)) => {
-                _ = self.context.shared.lock().not_compared.get_or_insert(text)
+                self.context.shared.lock().not_compared.get_or_insert(text);
             }
             Some(Doubt::Unreadable(text)) => self.keep_suspicion(text),
             Some(Doubt::Loss(number, alarm)) => {
@@ -259,10 +259,10 @@ impl Round<'_> {
     }
 }
 
-fn postponed(choice: &Choice, wait: Wait) -> RoundError {
+fn postponed(choice: &Choice, wait: &Wait) -> BackupError {
     let (endpoint, reason) = (choice.endpoint.clone(), wait.to_string());
     match wait {
-        Wait::Member(_) => RoundError::Late { endpoint, reason },
+        Wait::Member(_) => BackupError::Late { endpoint, reason },
         Wait::Unknown(_) | Wait::Snapshot => {
             NoMember::NoneUsable(vec![Candidate { endpoint, reason, usable: false }]).into()
         }

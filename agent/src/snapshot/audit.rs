@@ -29,7 +29,7 @@ use std::sync::Arc;
 /// How many differing revisions are named.
 const NAMED: usize = 10;
 
-/// Why the log gives no snapshot. The round then reads the database.
+/// Why the log gives no snapshot. The backup then reads the database.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AuditError {
     #[error("{0}")]

@@ -1,4 +1,4 @@
-//! Why a round stored no snapshot.
+//! Why a backup stored no snapshot.
 
 use crate::admission::Refusal;
 use crate::etcd::member::NoMember;
@@ -16,9 +16,9 @@ use holdfast_vault::snapshot::SnapshotError;
 use std::error::Error;
 use tonic::Code;
 
-/// Why a round stored no snapshot.
+/// Why a backup stored no snapshot.
 #[derive(Debug, thiserror::Error)]
-pub enum RoundError {
+pub enum BackupError {
     /// The vault cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
@@ -68,14 +68,14 @@ pub enum RoundError {
     /// The snapshot was stored, but reading it back failed.
     #[error(transparent)]
     Verify(#[from] VerifyError),
-    /// The key service is away and no recovery key is configured.
+    /// The KMS is away and no recovery key is configured.
     #[error(
         "the KMS is unreachable: {away}; nothing can be stored until it is back. {waiting}. With \
          a recovery key (`vault.recoveryRecipient`, made by `holdfast vault recovery-key`) \
          backups would continue"
     )]
     Waiting {
-        /// The key service's error.
+        /// The KMS's error.
         away: String,
         /// Which snapshot waits in the spool, where, and for how long.
         waiting: String,
@@ -87,66 +87,68 @@ pub enum RoundError {
          public half goes into `vault.recoveryRecipient`) a backup needs no KMS"
     )]
     NothingStored {
-        /// The key service's error.
+        /// The KMS's error.
         away: String,
     },
-    /// The key service is away, and it is too early for another relief chain.
-    #[error("the KMS is unreachable: {away}; {relief}. {waiting}")]
-    ReliefWaits {
-        /// The key service's error.
+    /// The KMS is away, and it is too early for another fallback chain.
+    #[error("the KMS is unreachable: {away}; {fallback}. {waiting}")]
+    FallbackWaits {
+        /// The KMS's error.
         away: String,
-        /// Which relief chain exists, and when another one may begin.
-        relief: String,
+        /// Which fallback chain exists, and when another one may begin.
+        fallback: String,
         /// Which snapshot waits in the spool.
         waiting: String,
     },
-    /// A thread of the round panicked.
+    /// A thread of the backup panicked.
     #[error("a thread of the backup ended: {0}")]
     Thread(String),
 }
 
-impl RoundError {
+impl BackupError {
     /// An error of a vault that is open already.
-    pub(crate) fn of_opening(error: OpenError) -> RoundError {
+    pub(crate) fn of_opening(error: OpenError) -> BackupError {
         match error {
-            OpenError::Vault(VaultError::Chain(error)) => RoundError::Chain(error),
-            error => RoundError::Open(error),
+            OpenError::Vault(VaultError::Chain(error)) => BackupError::Chain(error),
+            error => BackupError::Open(error),
         }
     }
 
     /// The kind of failure, as the metrics show it.
     pub fn kind(&self) -> &'static str {
         match self {
-            RoundError::Open(error) => open_kind(error),
-            RoundError::Chain(error) | RoundError::Snapshot(SnapshotError::Chain(error)) => {
+            BackupError::Open(error) => open_kind(error),
+            BackupError::Chain(error) | BackupError::Snapshot(SnapshotError::Chain(error)) => {
                 chain_kind(error)
             }
-            RoundError::Connect(_) | RoundError::Etcd(_) => "etcd",
-            RoundError::Member(_) => "member",
-            RoundError::Stream(SourceError::Spool(_) | SourceError::Thread(_)) => "spool",
-            RoundError::Stream(_) => "stream",
-            RoundError::Database(_) | RoundError::Snapshot(SnapshotError::Source(_)) => "database",
-            RoundError::Snapshot(_) => "vault",
-            RoundError::Late { .. } => "late",
-            RoundError::Refused(_) => "unrelated",
-            RoundError::Outvoted { .. } => "member",
-            RoundError::Verify(VerifyError::Store { .. }) => "store",
-            RoundError::Verify(VerifyError::Snapshot {
+            BackupError::Connect(_) | BackupError::Etcd(_) => "etcd",
+            BackupError::Member(_) => "member",
+            BackupError::Stream(SourceError::Spool(_) | SourceError::Thread(_)) => "spool",
+            BackupError::Stream(_) => "stream",
+            BackupError::Database(_) | BackupError::Snapshot(SnapshotError::Source(_)) => {
+                "database"
+            }
+            BackupError::Snapshot(_) => "vault",
+            BackupError::Late { .. } => "late",
+            BackupError::Refused(_) => "unrelated",
+            BackupError::Outvoted { .. } => "member",
+            BackupError::Verify(VerifyError::Store { .. }) => "store",
+            BackupError::Verify(VerifyError::Snapshot {
                 source: SnapshotError::Chain(error),
                 ..
             }) if is_outage(error) => "store",
-            RoundError::Verify(_) => "verify",
-            RoundError::Waiting { .. }
-            | RoundError::NothingStored { .. }
-            | RoundError::ReliefWaits { .. } => "keys",
-            RoundError::Thread(_) => "internal",
+            BackupError::Verify(_) => "verify",
+            BackupError::Waiting { .. }
+            | BackupError::NothingStored { .. }
+            | BackupError::FallbackWaits { .. } => "keys",
+            BackupError::Thread(_) => "internal",
         }
     }
 
     /// Whether it is an alarm: trying again is not likely to help, so an operator must look at it.
     pub fn is_alarm(&self) -> bool {
         matches!(self.kind(), "rolledback" | "unrelated" | "verify" | "database" | "keys")
-            || matches!(self, RoundError::Member(NoMember::TwoClusters(_) | NoMember::Split(_)))
+            || matches!(self, BackupError::Member(NoMember::TwoClusters(_) | NoMember::Split(_)))
     }
 
     /// Whether the error is the member's, so that another member may give the snapshot. If so,
@@ -160,13 +162,13 @@ impl RoundError {
             (!is_ours).then_some(code == Code::DataLoss)
         };
         match self {
-            RoundError::Etcd(error) => error.code().and_then(refused),
-            RoundError::Stream(SourceError::Failed { status, .. }) => refused(status.code()),
-            RoundError::Stream(
+            BackupError::Etcd(error) => error.code().and_then(refused),
+            BackupError::Stream(SourceError::Failed { status, .. }) => refused(status.code()),
+            BackupError::Stream(
                 SourceError::Stalled { .. } | SourceError::Cut { .. } | SourceError::Digest { .. },
             ) => Some(false),
             // A read error of the spool does not concern the member.
-            RoundError::Database(error @ ReaderError::Database(_)) => {
+            BackupError::Database(error @ ReaderError::Database(_)) => {
                 let first: &(dyn Error + 'static) = error;
                 let mut causes = std::iter::successors(Some(first), |&cause| cause.source());
                 let is_ours = causes.any(|cause| cause.is::<std::io::Error>());
@@ -176,15 +178,15 @@ impl RoundError {
         }
     }
 
-    /// The error of the key service, if that is the cause.
-    pub(crate) fn key_service(&self) -> Option<String> {
+    /// The error of the KMS, if that is the cause.
+    pub(crate) fn kms_error(&self) -> Option<String> {
         let of_chain = |error: &ChainError| match error {
-            ChainError::Keys(error) if error.is_key_service() => Some(error.to_string()),
+            ChainError::Keys(error) if error.is_kms() => Some(error.to_string()),
             _ => None,
         };
         match self {
-            RoundError::Open(error) => error.key_service().map(ToString::to_string),
-            RoundError::Chain(error) | RoundError::Snapshot(SnapshotError::Chain(error)) => {
+            BackupError::Open(error) => error.kms_error().map(ToString::to_string),
+            BackupError::Chain(error) | BackupError::Snapshot(SnapshotError::Chain(error)) => {
                 of_chain(error)
             }
             _ => None,
@@ -199,7 +201,7 @@ impl RoundError {
     /// Whether the store is full.
     pub fn is_full(&self) -> bool {
         let chain = match self {
-            RoundError::Chain(error) | RoundError::Snapshot(SnapshotError::Chain(error)) => error,
+            BackupError::Chain(error) | BackupError::Snapshot(SnapshotError::Chain(error)) => error,
             _ => return false,
         };
         matches!(
@@ -258,21 +260,21 @@ mod tests {
     fn an_unreachable_store_has_the_kind_store_and_is_no_alarm() {
         let away = || StoreError::Unreachable { name: "keys/a".into(), detail: "timeout".into() };
         let keys = || ChainError::Keys(AccessError::Store(away()));
-        let verify = |source| RoundError::Verify(VerifyError::Snapshot { number: 7, source });
+        let verify = |source| BackupError::Verify(VerifyError::Snapshot { number: 7, source });
         for error in [
-            RoundError::Chain(away().into()),
-            RoundError::Chain(keys()),
-            RoundError::Snapshot(SnapshotError::Chain(keys())),
-            RoundError::Open(OpenError::Vault(VaultError::Chain(keys()))),
+            BackupError::Chain(away().into()),
+            BackupError::Chain(keys()),
+            BackupError::Snapshot(SnapshotError::Chain(keys())),
+            BackupError::Open(OpenError::Vault(VaultError::Chain(keys()))),
             verify(SnapshotError::Chain(keys())),
         ] {
             assert!(error.is_store() && !error.is_alarm(), "{error:?}");
         }
         let lost = StoreError::NotFound { name: "body/a".into() };
         assert_eq!(verify(SnapshotError::Chain(lost.into())).kind(), "verify");
-        let races = RoundError::Chain(ChainError::LostRaces { times: 16 });
+        let races = BackupError::Chain(ChainError::LostRaces { times: 16 });
         assert!(races.to_string().contains("other writers"), "{races}");
         let full = StoreError::Full { name: "keys/a".into(), detail: "no space".into() };
-        assert!(RoundError::Chain(ChainError::Keys(AccessError::Store(full))).is_full());
+        assert!(BackupError::Chain(ChainError::Keys(AccessError::Store(full))).is_full());
     }
 }

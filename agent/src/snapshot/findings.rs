@@ -6,7 +6,7 @@
 //! The check for lost revisions cannot see a loss of compacted revisions or of only the newest
 //! records, so a compaction ends its alarm without bringing data back.
 
-use super::{MemberSnapshot, RoundError};
+use super::{BackupError, MemberSnapshot};
 use crate::admission::Refusal;
 use crate::etcd::hash;
 use crate::etcd::member::Choice;
@@ -63,13 +63,13 @@ pub(super) async fn raise_alarms(
     }
 }
 
-/// The catalogue entry of the snapshot that protects the cluster now, and the summary if this round
-/// stored it.
+/// The catalogue entry of the snapshot that protects the cluster now, and the summary if this
+/// backup stored it.
 pub(super) fn committed_entry(
     vault: &Vault,
     choice: &Choice,
     outcome: Outcome,
-) -> Result<(CatalogueEntry, Option<Summary>), RoundError> {
+) -> Result<(CatalogueEntry, Option<Summary>), BackupError> {
     let unrelated = |reason| Err(Refusal::Unrelated(reason).into());
     match outcome {
         Outcome::Committed(summary) => Ok((summary.entry.clone(), Some(*summary))),
@@ -81,7 +81,7 @@ pub(super) fn committed_entry(
             Ok((vault.chain().catalogue().get(number).cloned().unwrap_or_default(), None))
         }
         Outcome::Late { reason } => {
-            Err(RoundError::Late { endpoint: choice.endpoint.clone(), reason })
+            Err(BackupError::Late { endpoint: choice.endpoint.clone(), reason })
         }
         Outcome::Suspect { number, .. } => {
             unrelated(format!("it has hardly any key of snapshot {number}"))

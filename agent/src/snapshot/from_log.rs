@@ -1,13 +1,14 @@
-//! A round of the agent that writes the revision log: audits the log, and makes the snapshot of it.
+//! A backup of the agent that writes the revision log: audits the log, and makes the snapshot of
+//! it.
 //!
-//! Nothing is committed from the log unless HashKV is equal. In every other case the same round
+//! Nothing is committed from the log unless HashKV is equal. In every other case the same backup
 //! reads the database.
 
 mod buckets;
 
 use super::facts::StreamFacts;
 use super::take::{Content, MemberSnapshot, Target};
-use super::{Round, RoundError, RoundReport};
+use super::{Backup, BackupError, BackupReport};
 use crate::admission::{current_epoch, has_other_writer};
 use crate::etcd::continuity::{Continuity, HistoryEnd};
 use crate::etcd::hash;
@@ -42,7 +43,7 @@ pub(super) struct Mismatch {
     text: String,
 }
 
-impl Round<'_> {
+impl Backup<'_> {
     /// Why etcd does not continue the log after the newest snapshot. The active agent's watch finds
     /// that out itself and reports an incident, but etcd may have changed again since.
     pub(super) async fn left_log(
@@ -52,7 +53,7 @@ impl Round<'_> {
     ) -> Option<String> {
         let latest = vault.chain().catalogue().latest()?;
         let reported =
-            incident.filter(|open| open.left_lineage.as_ref() == Some(&latest.lineage_id));
+            incident.filter(|open| open.left_timeline.as_ref() == Some(&latest.timeline_id));
         let is_settled = self.is_watch_sound().await || vault.head().log_epochs().is_empty();
         if is_settled && reported.is_none() {
             return None;
@@ -64,14 +65,14 @@ impl Round<'_> {
                 return Ok(None);
             }
             let client = self.connect().await?;
-            Ok::<_, RoundError>(match end.ask(client.serving().await?.0).await? {
+            Ok::<_, BackupError>(match end.ask(client.serving().await?.0).await? {
                 Continuity::Continues { .. } => None,
                 Continuity::Differs(reason) => {
                     Some(format!("etcd does not continue the revision log: {reason}"))
                 }
             })
         };
-        // A restore compares the snapshot with the log too, so the round goes on.
+        // A restore compares the snapshot with the log too, so the backup goes on.
         asking.await.unwrap_or_else(|error| {
             tracing::info!(%error, "Cannot compare etcd with the end of the revision log.");
             reported.map(|open| open.text.clone())
@@ -87,7 +88,7 @@ impl Round<'_> {
 
     /// Audits the log. A failure is recorded in the vault at once, so that restores warn of it.
     #[holdfast_vault::boxed(?Send)]
-    pub(super) async fn audit(&self, vault: &mut Vault) -> Result<Audit, RoundError> {
+    pub(super) async fn audit(&self, vault: &mut Vault) -> Result<Audit, BackupError> {
         if !self.is_watch_sound().await {
             return Ok(Audit::NoSnapshot);
         }
@@ -188,7 +189,7 @@ impl Round<'_> {
         blocking::run(move || history.compact(revision, spool)).await?
     }
 
-    /// The checksums of a snapshot: those of the last round, or computed from the store.
+    /// The checksums of a snapshot: those of the last backup, or computed from the store.
     async fn checksums(&self, reader: &SnapshotReader) -> Result<Arc<Checksums>, AuditError> {
         let known = self.checksums.borrow().clone();
         if let Some(known) =
@@ -262,7 +263,7 @@ impl Round<'_> {
         &self,
         vault: &mut Vault,
         audit: Audit,
-        report: &mut RoundReport,
+        report: &mut BackupReport,
     ) {
         let mut checksums = None;
         if report.whole

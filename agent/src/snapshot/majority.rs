@@ -1,6 +1,6 @@
-//! Keeps a round to the data that most members have.
+//! Keeps a backup to the data that most members have.
 //!
-//! The members are compared by their revisions before the round, and the snapshot's HashKV with
+//! The members are compared by their revisions before the backup, and the snapshot's HashKV with
 //! one other member. Only a difference makes all of them hash. An outvoted member is remembered
 //! until it agrees again or leaves the cluster.
 //!
@@ -8,7 +8,7 @@
 
 mod replacement;
 
-use super::{Round, RoundError};
+use super::{Backup, BackupError};
 use crate::etcd::failures::{self, FailedMember};
 use crate::etcd::member::Choice;
 use crate::etcd::vote::{self, Ballot, Dissent};
@@ -40,7 +40,7 @@ impl Agreement {
     }
 
     /// Whether the log's watch may not have left a differing member yet. `known`: the failed
-    /// members before this round.
+    /// members before this backup.
     pub(super) fn is_news(&self, known: &[FailedMember]) -> bool {
         self.is_undecided() || self.outvoted.iter().any(|member| !known.contains(member))
     }
@@ -61,19 +61,19 @@ impl Agreement {
         self.is_undecided().then(|| Alarm::new(Kind::DamagedMember, text))
     }
 
-    fn check_source(&self, source: &Choice) -> Result<(), RoundError> {
+    fn check_source(&self, source: &Choice) -> Result<(), BackupError> {
         if !self.outvoted.iter().any(|member| member.is(source.status.member_id)) {
             return Ok(());
         }
         let others = self.voters.endpoints(&vote::preferred(&self.ballots)).join(", ");
-        Err(RoundError::Outvoted { endpoint: source.endpoint.clone(), others })
+        Err(BackupError::Outvoted { endpoint: source.endpoint.clone(), others })
     }
 }
 
-impl Round<'_> {
-    /// Compares the members, once in a round.
+impl Backup<'_> {
+    /// Compares the members, once in a backup.
     #[holdfast_vault::boxed(?Send)]
-    pub(super) async fn agreement(&self) -> Result<Rc<Agreement>, RoundError> {
+    pub(super) async fn agreement(&self) -> Result<Rc<Agreement>, BackupError> {
         if let Some(known) = self.agreement.borrow().clone() {
             return Ok(known);
         }
@@ -120,7 +120,7 @@ impl Round<'_> {
         self.settle(voters.clone(), &ballots, Some(majority.iter().map(|one| one.id).collect()))
     }
 
-    /// Keeps the result for this round. Its alarms must not depend on a stored snapshot.
+    /// Keeps the result for this backup. Its alarms must not depend on a stored snapshot.
     fn settle(&self, voters: Voters, all: &[Ballot], majority: Option<Vec<u64>>) -> Rc<Agreement> {
         let outvoted = self.context.outvoted();
         let ballots = failures::without(all, &outvoted);
@@ -142,7 +142,7 @@ impl Round<'_> {
     }
 
     /// A client of the configured endpoints or, if members differ, of the best ones.
-    pub(super) async fn connect(&self) -> Result<Client, RoundError> {
+    pub(super) async fn connect(&self) -> Result<Client, BackupError> {
         let agreement = self.agreement().await?;
         let best = vote::preferred(&agreement.ballots);
         let best = Client::of(agreement.voters.members(&best)).filter(|_| agreement.has_dissent());
@@ -155,7 +155,7 @@ impl Round<'_> {
         &self,
         source: &Choice,
         hash: Option<HashKv>,
-    ) -> Result<(), RoundError> {
+    ) -> Result<(), BackupError> {
         let agreement = self.agreement().await?;
         agreement.check_source(source)?;
         let voters = &agreement.voters;

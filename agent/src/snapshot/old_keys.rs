@@ -13,7 +13,7 @@ mod restart;
 pub(super) use restart::Processes;
 
 use super::take::{Content, blocking};
-use super::{MemberSnapshot, Round, RoundError};
+use super::{Backup, BackupError, MemberSnapshot};
 use crate::admission::OldKeys;
 use crate::etcd::member::Choice;
 use crate::etcd::scrape::Scrape;
@@ -29,14 +29,14 @@ use holdfast_vault::snapshot::{ReadOptions, SnapshotError, SourceItem};
 /// comparison.
 const SOURCE_FILE: &str = "last-source";
 
-impl Round<'_> {
+impl Backup<'_> {
     /// The processes of the last snapshot that this agent has stored.
     pub(super) fn last_processes(&self) -> Processes {
         let known = std::fs::read(self.config.state_directory.join(SOURCE_FILE));
         serde_json::from_slice(&known.unwrap_or_default()).unwrap_or_default()
     }
 
-    /// Keeps the processes of this snapshot for the comparison in the next round.
+    /// Keeps the processes of this snapshot for the comparison in the next backup.
     pub(super) fn note_processes(&self, processes: &Processes) {
         let bytes = serde_json::to_vec(processes).unwrap_or_default();
         if let Err(error) = replace_file(&self.config.state_directory.join(SOURCE_FILE), &bytes) {
@@ -46,7 +46,7 @@ impl Round<'_> {
 
     /// Asks the voters when they have started.
     #[holdfast_vault::boxed(?Send)]
-    pub(super) async fn processes(&self, taken: &MemberSnapshot) -> Result<Processes, RoundError> {
+    pub(super) async fn processes(&self, taken: &MemberSnapshot) -> Result<Processes, BackupError> {
         let (etcd, Choice { endpoint, status, .. }) = (&self.config.etcd, &taken.choice);
         let (own, facts) = (status.member_id, taken.content.source().facts());
         let mut started_ms = self.agreement().await?.voters.start_times(etcd).await;
@@ -72,7 +72,7 @@ impl Round<'_> {
 pub(super) async fn compacted_end(
     vault: &Vault,
     taken: &MemberSnapshot,
-) -> Result<Option<i64>, RoundError> {
+) -> Result<Option<i64>, BackupError> {
     let latest = vault.chain().catalogue().latest();
     let Some(latest) = latest.filter(|_| !matches!(taken.content, Content::Log(_))) else {
         return Ok(None);
@@ -87,14 +87,14 @@ pub(super) async fn compacted_end(
     Ok((end < compacted).then_some(end))
 }
 
-/// A damaged vault must not stop the backup. An outage must, since only this round can compare.
-fn if_readable<T>(read: Result<T, RoundError>) -> Result<Result<T, String>, RoundError> {
-    let is_damage = |error: &RoundError| match error {
-        RoundError::Snapshot(error) => error.is_lost_or_unavailable(),
+/// A damaged vault must not stop the backup. An outage must, since only this backup can compare.
+fn if_readable<T>(read: Result<T, BackupError>) -> Result<Result<T, String>, BackupError> {
+    let is_damage = |error: &BackupError| match error {
+        BackupError::Snapshot(error) => error.is_lost_or_unavailable(),
         _ => false,
     };
     match read {
-        Err(error) if is_damage(&error) || !error.is_store() && error.key_service().is_none() => {
+        Err(error) if is_damage(&error) || !error.is_store() && error.kms_error().is_none() => {
             Ok(Err(error.to_string()))
         }
         read => read.map(Ok),
@@ -105,13 +105,13 @@ fn if_readable<T>(read: Result<T, RoundError>) -> Result<Result<T, String>, Roun
 pub(super) async fn compare_old_keys(
     vault: &mut Vault,
     taken: &MemberSnapshot,
-) -> Result<OldKeys, RoundError> {
+) -> Result<OldKeys, BackupError> {
     tracing::info!("Comparing etcd's old keys with the vault's newest state.");
     Ok(if_readable(compare(vault, taken.content.clone()).await)?
         .unwrap_or_else(OldKeys::Unreadable))
 }
 
-async fn compare(vault: &mut Vault, content: Content) -> Result<OldKeys, RoundError> {
+async fn compare(vault: &mut Vault, content: Content) -> Result<OldKeys, BackupError> {
     let stored = Restorable::of(vault.chain(), Scope::Newest).await?;
     let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
     let Some(span) = stored.newest else {

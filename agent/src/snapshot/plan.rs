@@ -1,18 +1,18 @@
-//! Decides what a round reads, and why. No input or output happens here.
+//! Decides what a backup reads, and why. No input or output happens here.
 //!
-//! Changes that cannot be had, or that do not pass their checks, make the same round read the whole
-//! database.
+//! Changes that cannot be had, or that do not pass their checks, make the same backup read the
+//! whole database.
 
 use std::time::Duration;
 
-/// What is known before a round.
+/// What is known before a backup.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Situation {
     /// The time since the last whole reading; `None`: there was none, or it lies in the future.
     pub(super) since_whole: Option<Duration>,
     /// `etcd.wholeReading`.
     pub(super) whole_every: Duration,
-    pub(super) last_round_failed: bool,
+    pub(super) last_backup_failed: bool,
     /// Only a whole reading shows whether the damage is still there.
     pub(super) has_damaged_member: bool,
     pub(super) takes_over: bool,
@@ -41,7 +41,7 @@ pub(super) enum Reading {
     Log,
 }
 
-/// What a round does.
+/// What a backup does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) reading: Reading,
@@ -55,7 +55,7 @@ pub(super) fn plan(situation: &Situation) -> Plan {
         _ if situation.takes_over => (Reading::Whole, "the cluster takes over the vault"),
         (LogState::Left, _) => (Reading::Whole, "etcd does not continue the revision log"),
         (LogState::Interrupted, _) => (Reading::Whole, "the revision log was interrupted"),
-        _ if situation.last_round_failed => (Reading::Whole, "the last backup failed"),
+        _ if situation.last_backup_failed => (Reading::Whole, "the last backup failed"),
         _ if situation.has_damaged_member => (Reading::Whole, "a member's database is damaged"),
         (_, None) => (Reading::Whole, "no whole reading is known"),
         (_, Some(since)) if since >= situation.whole_every => {
@@ -82,7 +82,7 @@ mod tests {
         assert_eq!(of(Situation { log: LogState::Left, ..calm }), (Reading::Whole, false));
         for doubt in [
             Situation { log: LogState::Interrupted, ..calm },
-            Situation { last_round_failed: true, ..calm },
+            Situation { last_backup_failed: true, ..calm },
             Situation { has_damaged_member: true, ..calm },
             Situation { takes_over: true, ..calm },
             Situation { since_whole: None, ..calm },

@@ -4,7 +4,7 @@
 //! restore by etcdutl; both need `--take-over`.
 
 use super::take::{Content, blocking};
-use super::{MemberSnapshot, RoundError};
+use super::{BackupError, MemberSnapshot};
 use holdfast_core::record::KeyValue;
 use holdfast_policies::history::{self, Evidence, Relation};
 use holdfast_restore::browse::{KeyHistory, Keys};
@@ -31,7 +31,7 @@ impl Recognition {
     pub(super) async fn collect(
         vault: &mut Vault,
         taken: &MemberSnapshot,
-    ) -> Result<Recognition, RoundError> {
+    ) -> Result<Recognition, BackupError> {
         let stored = Restorable::of(vault.chain(), Scope::All).await?;
         let contents = newest_contents(vault, &stored).await?;
         let member = taken.client.member(&taken.choice.endpoint)?;
@@ -54,7 +54,7 @@ impl Recognition {
         vault: &Vault,
         taken: &MemberSnapshot,
         (fork, reason): (i64, String),
-    ) -> Result<(Relation, String), RoundError> {
+    ) -> Result<(Relation, String), BackupError> {
         let mut evidence =
             Evidence { shared_through: fork, difference: Some(reason), ..self.evidence.clone() };
         evidence.is_copy |= is_made_of_vault(vault, taken).await?;
@@ -73,7 +73,7 @@ impl Recognition {
 
 /// Whether Holdfast has made the cluster of this vault's data, or of a member that the vault has
 /// backed up. All its keys may have been overwritten since.
-async fn is_made_of_vault(vault: &Vault, taken: &MemberSnapshot) -> Result<bool, RoundError> {
+async fn is_made_of_vault(vault: &Vault, taken: &MemberSnapshot) -> Result<bool, BackupError> {
     let Some(restored) = taken.restored() else { return Ok(false) };
     let newest = vault.newest_facts().await?;
     if newest.etcd_cluster_id == restored.cluster_id {
@@ -86,7 +86,7 @@ async fn is_made_of_vault(vault: &Vault, taken: &MemberSnapshot) -> Result<bool,
 }
 
 /// The newest state that can be read, with the log; empty if there is none.
-async fn newest_contents(vault: &mut Vault, stored: &Restorable) -> Result<Contents, RoundError> {
+async fn newest_contents(vault: &mut Vault, stored: &Restorable) -> Result<Contents, BackupError> {
     for Span { base, .. } in stored.spans.iter().rev() {
         let read = async {
             let tail = LogTail::find(&stored.log, vault.chain(), base, Until::End).await?;
@@ -96,7 +96,7 @@ async fn newest_contents(vault: &mut Vault, stored: &Restorable) -> Result<Conte
         match read.await {
             Err(FetchError::Snapshot(error)) if error.is_lost_or_unavailable() => {}
             Err(FetchError::Snapshot(error)) => return Err((*error).into()),
-            read => return read.map_err(|error| RoundError::Thread(error.to_string())),
+            read => return read.map_err(|error| BackupError::Thread(error.to_string())),
         }
     }
     Ok(Contents::default())
@@ -108,11 +108,11 @@ async fn known_through(
     vault: &Vault,
     found: &Restorable,
     content: &Content,
-) -> Result<Option<i64>, RoundError> {
+) -> Result<Option<i64>, BackupError> {
     let content = content.clone();
     let mut records = blocking(move || Ok(oldest_records(&content)))
         .await?
-        .map_err(|error| RoundError::Snapshot(error.into()))?;
+        .map_err(|error| BackupError::Snapshot(error.into()))?;
     let highest = found.intervals().iter().map(|interval| interval.last).max().unwrap_or(0);
     records.retain(|(revision, _)| *revision <= highest);
     let (mut known, mut through) = (0, 0);

@@ -1,10 +1,10 @@
-//! The second half of a round: writes a snapshot into the vault, begins a lineage if the cluster
+//! The second half of a backup: writes a snapshot into the vault, begins a timeline if the cluster
 //! has another history, and collects the alarms. Every kind of source passes through here.
 
 use super::admission::Examined;
 use super::findings::{MOST_FINDINGS, committed_entry, lost_objects, raise_alarms};
 use super::shortfall::{Cause, Records};
-use super::{MemberSnapshot, Round, RoundError, RoundReport, Stored};
+use super::{Backup, BackupError, BackupReport, MemberSnapshot, Stored};
 use crate::admission::{Cluster, Request};
 use crate::etcd::contested::{self, Side, Verdict};
 use crate::etcd::voters::Voters;
@@ -20,14 +20,14 @@ const NO_QUORUM: &str = "the member had no quorum during the last backup, so the
 
 type Verdicts = Vec<((i64, i64), Verdict)>;
 
-impl Round<'_> {
+impl Backup<'_> {
     #[holdfast_vault::boxed(?Send)]
     pub(super) async fn store(
         &self,
         vault: &mut Vault,
         taken: &MemberSnapshot,
         options: SnapshotOptions,
-    ) -> Result<Stored, RoundError> {
+    ) -> Result<Stored, BackupError> {
         let options = SnapshotOptions { linearizable: taken.reached, ..options };
         let corrupt = taken.alarms.iter().map(|text| Alarm::new(Kind::CorruptCluster, text));
         let mut alarms = Vec::from_iter(corrupt);
@@ -56,12 +56,12 @@ impl Round<'_> {
             );
         } else if has(Side::Streamed) {
             let granted = self.admit(vault, Request::Replace, Some(&mut examined)).await?;
-            let options = SnapshotOptions { new_lineage: granted.differs, ..options };
+            let options = SnapshotOptions { new_timeline: granted.differs, ..options };
             let outcome = vault.snapshot(taken.content.source(), &options).await?;
             (entry, summary) = committed_entry(vault, &taken.choice, outcome)?;
         }
         alarms.extend(summary.as_ref().and_then(clock_alarm));
-        let is_accepted = taken.linearizable && vault.relief_of().is_none();
+        let is_accepted = taken.linearizable && vault.fallback_of().is_none();
         if is_accepted {
             failures::forget_silent(&mut self.context.shared.lock().state.failed_members);
         }
@@ -75,7 +75,7 @@ impl Round<'_> {
         let is_undecided = undecided.is_some();
         let records = Records { entry: &entry, facts: &facts, findings, hash_equal, is_undecided };
         alarms.extend(self.member_alarms().into_iter().chain(undecided));
-        let mut report = RoundReport {
+        let mut report = BackupReport {
             shortfalls: records.shortfalls(),
             entry,
             stored: summary.is_some(),
@@ -100,7 +100,7 @@ impl Round<'_> {
     }
 
     /// Adds what no snapshot of this member has.
-    async fn judge_source(&self, taken: &MemberSnapshot, report: &mut RoundReport) {
+    async fn judge_source(&self, taken: &MemberSnapshot, report: &mut BackupReport) {
         let version = &taken.choice.status.version;
         let v2_keys = v2::find(&self.config.etcd, &taken.client, version).await;
         let v2_keys = v2::warning(v2_keys, self.context.has_problem(Kind::V2Keys));
@@ -116,13 +116,13 @@ impl Round<'_> {
         examined: &mut Examined<'_>,
         options: &SnapshotOptions,
         alarms: &mut Vec<Alarm>,
-    ) -> Result<Outcome, RoundError> {
+    ) -> Result<Outcome, BackupError> {
         let earlier_loss = self.state.problems.causes(Kind::SuspectedLoss, "").to_vec();
         let outcome = self.continue_or_fork(vault, examined, options, alarms).await;
         match &outcome {
-            // The refusal is the alarm. What this round has suspected is not true of the cluster
-            // that a later round accepts.
-            Err(RoundError::Refused(refusal)) if refusal.is_for_loss() => {
+            // The refusal is the alarm. What this backup has suspected is not true of the cluster
+            // that a later backup accepts.
+            Err(BackupError::Refused(refusal)) if refusal.is_for_loss() => {
                 self.context.shared.set_problem(Kind::SuspectedLoss, "", earlier_loss);
             }
             Err(_) | Ok(Outcome::Late { .. }) => {}
@@ -138,8 +138,8 @@ impl Round<'_> {
         examined: &mut Examined<'_>,
         options: &SnapshotOptions,
         alarms: &mut Vec<Alarm>,
-    ) -> Result<Outcome, RoundError> {
-        let (taken, before) = (examined.taken, vault.head().lineage.clone());
+    ) -> Result<Outcome, BackupError> {
+        let (taken, before) = (examined.taken, vault.head().timeline.clone());
         let source = &taken.for_admission(vault, self.now_ms);
         let request = Request::Store(source, options.left_log.as_deref());
         let granted = self.admit(vault, request, Some(examined)).await?;
@@ -168,7 +168,7 @@ impl Round<'_> {
         let granted = self.admit(vault, Request::Fork(source, &reason), Some(examined)).await?;
         let (reason, is_confirmed) = (granted.differs.unwrap_or(reason), granted.is_confirmed);
         vault.refresh().await?;
-        if vault.head().lineage != before {
+        if vault.head().timeline != before {
             let reason = "another writer began a new timeline during this backup".to_owned();
             return Ok(Outcome::Late { reason });
         }
@@ -182,7 +182,7 @@ impl Round<'_> {
         );
         alarms.push(Alarm::new(Kind::NewTimeline, text));
         let options =
-            SnapshotOptions { new_lineage: Some(reason), is_confirmed, ..options.clone() };
+            SnapshotOptions { new_timeline: Some(reason), is_confirmed, ..options.clone() };
         let outcome = vault.snapshot(taken.content.source(), &options).await?;
         if examined.is_unchecked && matches!(outcome, Outcome::Committed(_)) {
             self.confirm_start(vault).await;

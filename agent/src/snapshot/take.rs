@@ -1,12 +1,12 @@
-//! The first half of a round: everything that is asked of etcd.
+//! The first half of a backup: everything that is asked of etcd.
 //!
 //! One member's stream is written into the encrypted spool. If the stream fails, the next healthy
-//! member is asked in the same round, and the failure is remembered. HashKV is asked of the member
+//! member is asked in the same backup, and the failure is remembered. HashKV is asked of the member
 //! that gave the stream. The snapshot needs etcd no more, and is deleted when it is dropped.
 
 use super::facts::{self, DatabaseCounts, StreamFacts};
 
-use super::{Round, RoundError};
+use super::{Backup, BackupError};
 
 use crate::etcd::contested::Streamed;
 use crate::etcd::failures::{self, FailedMember};
@@ -185,12 +185,12 @@ impl MemberSnapshot {
     }
 }
 
-impl Round<'_> {
+impl Backup<'_> {
     /// Takes a snapshot of a member's whole database. If the member fails, the next one is asked.
     ///
     /// # Errors
-    /// See [`RoundError`].
-    pub async fn take(&self) -> Result<MemberSnapshot, RoundError> {
+    /// See [`BackupError`].
+    pub async fn take(&self) -> Result<MemberSnapshot, BackupError> {
         let mut target = self.choose().await?;
         loop {
             let error = match self.take_whole(target.clone()).await {
@@ -246,11 +246,11 @@ impl Round<'_> {
     }
 
     /// Asks all members for their status and chooses one.
-    pub(super) async fn choose(&self) -> Result<Target, RoundError> {
+    pub(super) async fn choose(&self) -> Result<Target, BackupError> {
         let client = self.connect().await?;
         let mut survey = self.timed("member", survey::survey(&client)).await;
         if survey.quorum_revision.is_some() {
-            // The quorum may have come back since the round began.
+            // The quorum may have come back since the backup began.
             self.agreement.borrow_mut().take_if(|known| known.voters.ids.is_empty());
         }
         survey.failed.clone_from(&self.context.shared.lock().state.failed_members);
@@ -263,7 +263,7 @@ impl Round<'_> {
         Ok(Target { client, survey, choice })
     }
 
-    async fn take_whole(&self, target: Target) -> Result<MemberSnapshot, RoundError> {
+    async fn take_whole(&self, target: Target) -> Result<MemberSnapshot, BackupError> {
         let stop = Stop::default();
         // Dropping this future stops the thread that reads.
         let _guard = StopOnDrop(stop.clone());
@@ -317,7 +317,7 @@ impl Round<'_> {
         Deadlines { stall: etcd.stall_timeout, whole: etcd.snapshot_timeout }
     }
 
-    async fn stream(&self, client: &Client, choice: &Choice) -> Result<Received, RoundError> {
+    async fn stream(&self, client: &Client, choice: &Choice) -> Result<Received, BackupError> {
         let directory = self.config.spool_directory();
         let spool = SpoolWriter::create(directory, self.config.spool.size_limit.bytes());
         let spool = spool.map_err(source::SourceError::from)?;
@@ -345,7 +345,7 @@ fn log_choice(survey: &Survey, choice: &Choice) {
 }
 
 /// Runs the first pass on a thread that may block.
-async fn scan(db: Db<Spool>, stop: Stop) -> Result<(Db<Spool>, Scan), RoundError> {
+async fn scan(db: Db<Spool>, stop: Stop) -> Result<(Db<Spool>, Scan), BackupError> {
     blocking(move || {
         let scan = Scan::read(&db, &stop)?;
         Ok((db, scan))
@@ -355,7 +355,7 @@ async fn scan(db: Db<Spool>, stop: Stop) -> Result<(Db<Spool>, Scan), RoundError
 
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ReaderError> + Send + 'static,
-) -> Result<T, RoundError> {
+) -> Result<T, BackupError> {
     let done = holdfast_vault::blocking::run(work).await;
-    done.map_err(|error| RoundError::Thread(error.to_string()))?.map_err(RoundError::Database)
+    done.map_err(|error| BackupError::Thread(error.to_string()))?.map_err(BackupError::Database)
 }

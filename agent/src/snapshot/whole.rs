@@ -49,7 +49,7 @@ pub enum ReaderError {
     /// The thread cannot be started.
     #[error("cannot start a thread to read the snapshot: {0}")]
     Thread(std::io::Error),
-    /// The round was stopped.
+    /// The backup was stopped.
     #[error("the backup was stopped")]
     Stopped,
 }

@@ -1,5 +1,5 @@
-//! Stores this node's files whenever they change. It works beside the rounds and on standby too, so
-//! a failure is an alarm and fails no backup.
+//! Stores this node's files whenever they change. It works beside the backups and on standby too,
+//! so a failure is an alarm and fails no backup.
 
 use crate::context::Context;
 use crate::log::{LogLink, Role};
@@ -63,7 +63,7 @@ pub(crate) fn omissions(node: &NodeFiles) -> Option<String> {
     (!all.is_empty()).then(|| all.join("; "))
 }
 
-/// `is_recognised`: a round has found this node's cluster to be the vault's since the files were
+/// `is_recognised`: a backup has found this node's cluster to be the vault's since the files were
 /// read.
 async fn store(context: &Context, node: &NodeFiles, is_recognised: bool) -> Result<(), Failure> {
     let mut vault = context.vault.current().await?;
@@ -96,7 +96,7 @@ async fn store(context: &Context, node: &NodeFiles, is_recognised: bool) -> Resu
     Ok(())
 }
 
-/// For a process that ends after its round; a text for each problem.
+/// For a process that ends after its backup; a text for each problem.
 pub(crate) async fn store_once(context: &Context) -> Vec<String> {
     let Some(node) = read(context).await else { return Vec::new() };
     let problem = store(context, &node, true).await.err().map(|error| error.to_string());
@@ -121,9 +121,9 @@ pub(crate) async fn keep(context: &Context, link: &LogLink) {
     let (mut attempts, mut due, mut problem) =
         (context.attempts(Kind::NodeFiles, ""), Instant::now(), None);
     loop {
-        let round_ms = *link.last_round_ms.borrow();
-        if Instant::now() >= due && round_ms != 0 && !link.is_outsider() {
-            let is_recognised = round_ms >= known.taken_ms && link.role() != Role::Standby;
+        let backup_ms = *link.last_backup_ms.borrow();
+        if Instant::now() >= due && backup_ms != 0 && !link.is_outsider() {
+            let is_recognised = backup_ms >= known.taken_ms && link.role() != Role::Standby;
             let stored = store(context, &known, is_recognised).await;
             due = Instant::now()
                 + if stored.is_ok() {

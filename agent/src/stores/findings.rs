@@ -1,6 +1,6 @@
 //! Reads what drills, commands and other agents have found, and takes it into this agent's state.
 //!
-//! That happens before each round and prune, after each commit, and by a timer. Stores charge for
+//! That happens before each backup and prune, after each commit, and by a timer. Stores charge for
 //! each request, so the timer is short only for the agent that writes the status, and for those
 //! that wait for a problem to end. A standby among them reads on only after a commit or a new
 //! status, which has the whole verdict.
@@ -169,7 +169,7 @@ pub(crate) async fn watch(context: &Context, link: &LogLink) {
     loop {
         let head = *commits.borrow();
         let known = shared.lock().state.damaged.len();
-        // Without a witness, a round comes first.
+        // Without a witness, a backup comes first.
         if context.vault.witness().is_some() {
             look(context).await;
         }

@@ -1,5 +1,5 @@
 //! Keeps the object locks of each store from ending: after each commit, for each log object, and by
-//! a timer. It works beside the rounds, so a failure is an alarm and fails no backup. The
+//! a timer. It works beside the backups, so a failure is an alarm and fails no backup. The
 //! keys tell what to lock, so an agent that starts while the KMS is down extends no locks until the
 //! KMS returns.
 
@@ -63,7 +63,7 @@ pub(crate) async fn keep(context: &Context, link: &LogLink) {
     join_all(all(context).into_iter().map(|store| store.keep(link))).await;
 }
 
-/// One pass over each store, for a process that ends after its round; a text for each problem.
+/// One pass over each store, for a process that ends after its backup; a text for each problem.
 /// The problems stay in the state, for the status and the hooks.
 pub(crate) async fn extend_once(context: &Context) -> Vec<String> {
     let mut texts = Vec::new();

@@ -34,7 +34,7 @@ const GAP_ADVICE: &str =
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
     Sound,
-    /// The store or the key service is away. Whoever writes to it reports that.
+    /// The store or the KMS is away. Whoever writes to it reports that.
     Unknown,
     Problem(String),
 }
@@ -131,14 +131,14 @@ impl<'a> Monitor<'a> {
         verdict
     }
 
-    /// Whether the key service or all of the store is away. A store that fails only for a part of
+    /// Whether the KMS or all of the store is away. A store that fails only for a part of
     /// the vault, such as a folder, is not: no upload may ever show that.
     async fn is_outage(&self, error: &CheckError) -> bool {
         match (error.of_store(), error.of_chain()) {
             (Some(error), _) => !error.is_lost_or_unavailable() && !self.has_root().await,
             (None, Some(ChainError::Keys(error))) => match self.context.vault.access() {
                 Some(access) => access.is_kms_outage(error).await,
-                None => error.is_key_service(),
+                None => error.is_kms(),
             },
             _ => false,
         }
@@ -243,7 +243,7 @@ impl<'a> Monitor<'a> {
         has_gap(vault) && self.context.vault.open_cold().await.is_ok_and(|opened| !has_gap(&opened))
     }
 
-    /// The next round then stores the content of the newest snapshot's lost objects again.
+    /// The next backup then stores the content of the newest snapshot's lost objects again.
     async fn note_damage(&self, vault: &mut Vault, found: &Restorable) -> Result<(), ChainError> {
         let latest = vault.chain().catalogue().latest().map_or(0, |latest| latest.number);
         let is_known = || {
@@ -268,13 +268,13 @@ fn is_only_of_older_snapshots(chain: &Chain, name: &str) -> bool {
 /// No listing shows that the last objects of the log are missing.
 fn lacks_end(vault: &Vault, found: &Restorable, (own, wanted): (u64, i64)) -> Option<String> {
     let (span, epoch) = (found.newest.as_ref()?, vault.head().log_epochs().last()?);
-    let is_current = epoch.epoch == own && epoch.lineage_id == span.base.lineage_id;
+    let is_current = epoch.epoch == own && epoch.timeline_id == span.base.timeline_id;
     let reached = span.route.through;
     (is_current && reached < wanted)
         .then(|| format!("the revision log leads only to revision {reached}, not to {wanted}"))
 }
 
-/// Watches the vault's own store, and asks for a round when it has lost something. Never ends.
+/// Watches the vault's own store, and asks for a backup when it has lost something. Never ends.
 pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
     let (mut monitor, mut commits) = (Monitor::new(context, 0), context.vault.commits());
     let kinds = [Kind::VaultLoss, Kind::ChainGap, Kind::RecoveryKey, Kind::Shortfall];
@@ -284,7 +284,7 @@ pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
     }
     let mut requests = link.check_wanted.subscribe();
     let mut attempts = context.attempts(Kind::VaultLoss, "");
-    let (mut was_problem, mut is_asked, mut next_round) = (false, false, Instant::now());
+    let (mut was_problem, mut is_asked, mut next_backup) = (false, false, Instant::now());
     loop {
         let is_open = was_problem || has_problem();
         let is_eager = is_open || context.config.revision_log.is_some();
@@ -293,12 +293,12 @@ pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
             _ = requests.changed() => (is_asked, monitor.chain) = (true, None),
             () = tokio::time::sleep_until(monitor.due) => {}
         }
-        drop(link.is_in_round.subscribe().wait_for(|is_in_round| !is_in_round).await);
+        drop(link.is_in_backup.subscribe().wait_for(|is_in_backup| !is_in_backup).await);
         commits.mark_unchanged();
         monitor.window.note_role(link.role(), context.env.clock.now_ms());
         // Only this node knows what a command on it has found.
         let is_left_to_others = link.role() == Role::Standby && !is_asked && !is_open;
-        // An incident has its own alarm and its own rounds.
+        // An incident has its own alarm and its own backups.
         let verdict = if is_left_to_others || link.incident().is_some() {
             monitor.due = Instant::now() + FIRST_PAUSE;
             Verdict::Sound
@@ -314,10 +314,10 @@ pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
             Verdict::Problem(_) if !was_problem => {}
             Verdict::Problem(text) => {
                 attempts.raise(text);
-                if Instant::now() >= next_round && context.shared.lock().state.failures == 0 {
-                    next_round = Instant::now()
+                if Instant::now() >= next_backup && context.shared.lock().state.failures == 0 {
+                    next_backup = Instant::now()
                         + context.config.schedule.longest_retry.max(interval(context));
-                    link.round_wanted.notify_one();
+                    link.backup_wanted.notify_one();
                 }
             }
         }

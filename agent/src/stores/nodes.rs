@@ -23,7 +23,7 @@ pub(crate) async fn keep(context: &Context, link: &LogLink) {
         if belongs_to_vault(context, link)
             && let Err(error) = context.record_node(Tenure::Running).await
         {
-            // The next round makes this a warning.
+            // The next backup makes this a warning.
             tracing::warn!(%error, "Cannot record this node's policy in the vault.");
             tokio::time::sleep(context.config.timings.findings_poll).await;
         }
@@ -37,7 +37,7 @@ pub(crate) async fn keep(context: &Context, link: &LogLink) {
 
 /// The agent of another cluster must not leave its policy in this vault.
 fn belongs_to_vault(context: &Context, link: &LogLink) -> bool {
-    let has_backed_up = context.shared.lock().state.last_round_ms > 0;
+    let has_backed_up = context.shared.lock().state.last_backup_ms > 0;
     link.role() != Role::Undecided || has_backed_up && !link.is_outsider()
 }
 

@@ -10,9 +10,9 @@ use holdfast_policies::choice::{self, Candidate, Holder, Position, Quality, Time
 use holdfast_restore::candidates::{DefaultState, find_default_state};
 use holdfast_restore::plan::shell_line;
 use holdfast_restore::text;
+use holdfast_vault::fallback::superseded::{MarkedFallback, marked_fallbacks};
 use holdfast_vault::format::ClusterId;
 use holdfast_vault::proto::Commit;
-use holdfast_vault::relief::superseded::{MarkedRelief, marked_reliefs};
 use holdfast_vault::{Vault, VaultError, VaultOptions};
 use std::error::Error;
 use std::time::Duration;
@@ -69,7 +69,7 @@ pub async fn collect<E>(
     own: impl Future<Output = Result<DefaultState, E>>,
     spooled: impl Future<Output = Option<i64>>,
 ) -> Result<Collected, E> {
-    let cluster = vault.relief_of().unwrap_or(vault.access().cluster());
+    let cluster = vault.fallback_of().unwrap_or(vault.access().cluster());
     let deadline = Instant::now() + places.timeout;
     let others = places.others.iter().map(|place| StoreContent::other(place, cluster, deadline));
     let read = StoreContent::own(vault, places.own, deadline);
@@ -110,7 +110,7 @@ async fn of_stores(
     if let Some((own, state)) = own_chain {
         remove_superseded(&mut listed, own, state.selected.peek().number).await;
     }
-    let is_read = |chain: &MarkedRelief| chain.relief.cluster == vault.access().cluster();
+    let is_read = |chain: &MarkedFallback| chain.fallback.cluster == vault.access().cluster();
     if let Some(read) = listed.iter().map(|one| one.chain.clone()).find(is_read) {
         listed.retain(|one| !read.includes(&one.chain));
     }
@@ -161,7 +161,7 @@ struct StoreContent<'a> {
     /// The cluster's own chain, unless that is the vault that is read.
     opened: Option<Result<(Vault, DefaultState), Failure>>,
     /// Its fallback chains, which open without that chain.
-    chains: Result<Vec<MarkedRelief>, Failure>,
+    chains: Result<Vec<MarkedFallback>, Failure>,
 }
 
 #[holdfast_vault::boxed(?Send)]
@@ -176,10 +176,11 @@ async fn open_with_state(
 
 impl<'a> StoreContent<'a> {
     async fn own(vault: &Vault, place: &'a VaultPlace, deadline: Instant) -> StoreContent<'a> {
-        let cluster = vault.relief_of().unwrap_or(vault.access().cluster());
-        let opening =
-            async { Some(by_deadline(deadline, open_with_state(place, vault.relief_of()?)).await) };
-        let (opened, chains) = futures::join!(opening, marked_reliefs(vault.store(), cluster));
+        let cluster = vault.fallback_of().unwrap_or(vault.access().cluster());
+        let opening = async {
+            Some(by_deadline(deadline, open_with_state(place, vault.fallback_of()?)).await)
+        };
+        let (opened, chains) = futures::join!(opening, marked_fallbacks(vault.store(), cluster));
         StoreContent { place, is_own: true, opened, chains: chains.map_err(Failure::from) }
     }
 
@@ -189,7 +190,7 @@ impl<'a> StoreContent<'a> {
         deadline: Instant,
     ) -> StoreContent<'a> {
         let opening = open_with_state(place, cluster);
-        let listing = async { Ok(marked_reliefs(&place.store(false)?, cluster).await?) };
+        let listing = async { Ok(marked_fallbacks(&place.store(false)?, cluster).await?) };
         let (opened, chains) =
             futures::join!(by_deadline(deadline, opening), by_deadline(deadline, listing));
         StoreContent { place, is_own: false, opened: Some(opened), chains }
@@ -231,7 +232,7 @@ impl<'a> StoreContent<'a> {
         let (mut candidate, newer) = offered(Holder::Replica, state);
         candidate.timeline = timeline_of(copy.head(), vault.head());
         candidate.text = format!("the {role} {address} {newer}: choose it with --from");
-        if let Some(cluster) = vault.relief_of() {
+        if let Some(cluster) = vault.fallback_of() {
             // Revisions give no order between the two chains.
             candidate.timeline = Timeline::Later;
             candidate.text = format!(
@@ -249,11 +250,11 @@ impl<'a> StoreContent<'a> {
 /// A copy that has become the vault for a while has commits of its own, so their numbers tell
 /// nothing. Its timeline is abandoned only if the vault's chain has gone on from it.
 fn timeline_of(copy: &Commit, vault: &Commit) -> Timeline {
-    let id = copy.lineage.as_ref().map(|lineage| &lineage.lineage_id);
-    let mut known = vault.lineage.iter().chain(&vault.earlier_lineages);
-    if id == vault.lineage.as_ref().map(|lineage| &lineage.lineage_id) {
+    let id = copy.timeline.as_ref().map(|timeline| &timeline.timeline_id);
+    let mut known = vault.timeline.iter().chain(&vault.earlier_timelines);
+    if id == vault.timeline.as_ref().map(|timeline| &timeline.timeline_id) {
         Timeline::Current
-    } else if known.any(|one| id == Some(&one.lineage_id) || id == Some(&one.parent_id))
+    } else if known.any(|one| id == Some(&one.timeline_id) || id == Some(&one.parent_id))
         || copy.number < vault.floor
     {
         Timeline::Abandoned
@@ -271,12 +272,12 @@ fn unknown(holder: Holder, name: &str, quality: Quality, text: String) -> Candid
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_vault::proto::Lineage;
+    use holdfast_vault::proto;
 
     fn head(number: u64, id: &'static str, parent: &'static str) -> Commit {
-        let (lineage_id, parent_id) = (id.into(), parent.into());
-        let lineage = Some(Lineage { lineage_id, parent_id, ..Lineage::default() });
-        Commit { number, lineage, ..Commit::default() }
+        let (timeline_id, parent_id) = (id.into(), parent.into());
+        let timeline = Some(proto::Timeline { timeline_id, parent_id, ..Default::default() });
+        Commit { number, timeline, ..Commit::default() }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Missing and damaged objects, remembered until no snapshot depends on them.
 //!
-//! Rounds, drills and `vault check` find them. The next round stores their content again.
+//! Backups, drills and `vault check` find them. The next backup stores their content again.
 
 use holdfast_policies::health::{Check, Observation, Outcome, Stamp, Subject, Verdict, assess};
 use holdfast_restore::drill::{self, DrillReport};
@@ -72,7 +72,7 @@ pub fn stamp(chain: &Chain) -> Stamp {
     Stamp { commit: chain.head().number, time_ms: chain.access().clock().now_ms() }
 }
 
-/// The findings of a check that concern packs, or objects which a round can store again.
+/// The findings of a check that concern packs, or objects which a backup can store again.
 pub fn of_findings(chain: &Chain, findings: &[CheckFinding]) -> Vec<DamagedObject> {
     findings.iter().filter_map(|found| of_object(chain, &found.object, &found.detail)).collect()
 }

@@ -127,7 +127,7 @@ impl OtherNeeds {
 /// another cluster than the configuration's.
 pub fn misplaces_recovery_key(config: &VaultConfig, address: &Address, vault: &Vault) -> bool {
     let is_other_cluster =
-        |text: &String| vault.relief_of().is_none() && !vault.is_selected_by(text);
+        |text: &String| vault.fallback_of().is_none() && !vault.is_selected_by(text);
     config.recovery_recipient.is_some()
         && vault.other_recovery_key().is_some()
         && (config.store_number(address).is_none()

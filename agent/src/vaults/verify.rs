@@ -1,4 +1,4 @@
-//! Reads back what a round stored, before the snapshot counts as good.
+//! Reads back what a backup stored, before the snapshot counts as good.
 //!
 //! For each snapshot since a given commit, the body and all indexes are opened from the store's own
 //! bytes (L2), bound to the commit by their digests. Every segment that was added since then must
@@ -53,7 +53,7 @@ pub enum VerifyError {
         /// The object.
         name: String,
     },
-    /// The round was stopped.
+    /// The backup was stopped.
     #[error("the backup was stopped")]
     Stopped,
 }

@@ -230,15 +230,15 @@ impl World<'_> {
     /// What the log has reached once stays restorable, since no run is as long as its window.
     fn check_window(&mut self, stored: &Restorable) -> Result<(), Violation> {
         let intervals = stored.intervals();
-        for (lineage, revision) in &self.seen.logged {
-            let mut own = intervals.iter().filter(|interval| interval.lineage == lineage);
+        for (timeline, revision) in &self.seen.logged {
+            let mut own = intervals.iter().filter(|interval| interval.timeline == timeline);
             let is_kept = own.any(|interval| (interval.first..=interval.last).contains(revision));
             require(is_kept, "a revision has left the window", || {
                 format!("{revision}: {intervals:?}")
             })?;
         }
         let logged = stored.newest.iter().filter(|span| span.route.through > span.base.revision);
-        self.seen.logged.extend(logged.map(|it| (it.base.lineage_id.clone(), it.route.through)));
+        self.seen.logged.extend(logged.map(|it| (it.base.timeline_id.clone(), it.route.through)));
         Ok(())
     }
 

@@ -145,7 +145,7 @@ impl<'a> World<'a> {
         let (vault, directory) =
             (ADDRESSES[VAULT].into(), self.nodes[0].state_directory().to_owned());
         let request =
-            Request::Round { vault, take_over: true, is_for_reclaim: false, reads_kind: true };
+            Request::Backup { vault, take_over: true, is_for_reclaim: false, reads_kind: true };
         tracing::error!("TAKE-OVER");
         tokio::spawn(async move { socket::ask(&directory, &request).await });
     }

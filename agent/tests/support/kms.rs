@@ -1,7 +1,7 @@
 //! A KMS in the test's process.
 
 use async_trait::async_trait;
-use holdfast_vault::keys::{Encrypted, KeyService, ServiceError, ServiceStatus};
+use holdfast_vault::keys::{Encrypted, KmsService, ServiceError, ServiceStatus};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use zeroize::Zeroizing;
@@ -29,7 +29,7 @@ fn masked(bytes: &[u8]) -> Vec<u8> {
 }
 
 #[async_trait]
-impl KeyService for Kms {
+impl KmsService for Kms {
     async fn status(&self) -> Result<ServiceStatus, ServiceError> {
         let (version, healthz, key_id) = ("v2".into(), "ok".into(), "kek-1".into());
         self.answer(ServiceStatus { version, healthz, key_id })

@@ -59,7 +59,7 @@ impl Site {
         Vault::open(store, VaultOptions::new(providers())).await.unwrap()
     }
 
-    /// A configuration for these endpoints; `more` is appended to the file. A round is due at the
+    /// A configuration for these endpoints; `more` is appended to the file. A backup is due at the
     /// start and after a failure. The schedule adds none, so a test gives the same result whenever
     /// it runs.
     pub fn config(&self, endpoint: &str, more: &str) -> Config {

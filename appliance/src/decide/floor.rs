@@ -95,7 +95,7 @@ pub(super) fn check_own_data(view: &View) -> Option<Step> {
     }
     let Some(vault) = &view.vault else { return Some(Step::ReadVault) };
     let vault = vault.as_ref().ok().filter(|vault| vault.cluster_id == data.cluster_id)?;
-    let is_compared = own.compared_with.as_ref().is_some_and(|known| known.0 == vault.lineage);
+    let is_compared = own.compared_with.as_ref().is_some_and(|known| known.0 == vault.timeline);
     (start < vault.revision && !is_compared).then_some(Step::Compare)
 }
 

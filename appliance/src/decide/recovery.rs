@@ -75,7 +75,7 @@ fn seeding(view: &View) -> Checked<Seeding> {
         has_lost_members: order.is_some_and(|(_, order)| !order.lost.is_empty()),
         is_stranger: !remembers(view, vault),
         keeps_unconfirmed: own.is_some_and(|own| own.keeps_unconfirmed(&candidates(view, vault))),
-        vault: (vault.lineage.clone(), vault.revision),
+        vault: (vault.timeline.clone(), vault.revision),
         highest_revision: revisions.max().unwrap_or(0),
         replaced_ids: replaced_ids(view, vault),
     })
@@ -191,11 +191,11 @@ fn check_ownership(view: &View, vault: &VaultState) -> Checked {
 
 fn check_promises(view: &View, vault: &VaultState) -> Checked {
     let has_promised = |member: &MemberState| {
-        member.record.promise.as_ref().is_some_and(|promise| promise.lineage == vault.lineage)
+        member.record.promise.as_ref().is_some_and(|promise| promise.timeline == vault.timeline)
             && member.server == Server::Stopped
     };
     if !has_promised(&view.own) {
-        return Err(Step::Promise(vault.lineage.clone()).into());
+        return Err(Step::Promise(vault.timeline.clone()).into());
     }
     match view.members().find(|member| !has_promised(member)) {
         Some(member) => wait(format!("{} to agree to a new cluster", member.name)),
@@ -205,7 +205,7 @@ fn check_promises(view: &View, vault: &VaultState) -> Checked {
 
 /// The seed and its source, when no member's data can change any more.
 fn choose<'a>(view: &'a View, vault: &VaultState) -> Checked<(&'a MemberState, Source)> {
-    let newest = Some((vault.lineage.clone(), vault.revision));
+    let newest = Some((vault.timeline.clone(), vault.revision));
     if view.own.compared_with != newest {
         return Err(Step::Compare.into());
     }

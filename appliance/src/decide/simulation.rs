@@ -292,7 +292,7 @@ fn simulate_mistaken_loss(seed: u64, flaw: Option<Flaw>) -> Result<(), String> {
     world.nodes[1..].iter_mut().for_each(|node| (node.partition, node.reaches_store) = (1, false));
     let lost = world.nodes[1..size].iter().map(|node| node.state.name.clone()).collect();
     let order = Some(Order { number: 0, source: Source::Survivor, lost, accepts_partial: false });
-    let promise = Promise { lineage: world.vault.lineage.clone(), nonce: 0, order };
+    let promise = Promise { timeline: world.vault.timeline.clone(), nonce: 0, order };
     world.stop(0);
     world.nodes[0].state.record = world.nodes[0].state.retired(Some(promise));
     run_until(world, "two clusters", &|world| (0..size).all(|node| world.follows(node).is_some()))?;

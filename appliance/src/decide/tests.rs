@@ -21,7 +21,8 @@ pub(super) fn member(index: usize, all: Range<usize>, installation: &str) -> Mem
 fn promised() -> View {
     let [own, others @ ..] = [0, 1, 2].map(|index| {
         let state = member(index, 0..3, "own");
-        let record = state.retired(Some(Promise { lineage: String::new(), nonce: 1, order: None }));
+        let record =
+            state.retired(Some(Promise { timeline: String::new(), nonce: 1, order: None }));
         MemberState { record, compared_with: Some((String::new(), 50)), ..state }
     });
     let installation = Some("own".to_owned());

@@ -55,8 +55,8 @@ pub(crate) struct Unproven {
 /// What the vault holds.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct VaultState {
-    /// The id of its newest lineage.
-    pub(crate) lineage: String,
+    /// The id of its newest timeline.
+    pub(crate) timeline: String,
     /// Whether it has ever had a snapshot.
     pub(crate) has_data: bool,
     /// The cluster of its newest state.
@@ -147,7 +147,7 @@ impl View {
     pub(crate) fn order(&self) -> Option<(&MemberState, &Order)> {
         let orders = self.members().filter_map(|member| {
             let promise = member.record.promise.as_ref()?;
-            let is_open = self.vault().is_none_or(|vault| vault.lineage == promise.lineage);
+            let is_open = self.vault().is_none_or(|vault| vault.timeline == promise.timeline);
             Some((member, promise.order.as_ref().filter(|_| is_open)?))
         });
         orders.max_by_key(|(member, order)| (order.number, &member.name))

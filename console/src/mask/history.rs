@@ -45,7 +45,7 @@ pub(crate) struct Newest {
     pub(crate) revision: i64,
     /// A revision that the vault has, and at which it was the key's value.
     pub(crate) state: i64,
-    pub(crate) lineage: Vec<u8>,
+    pub(crate) timeline: Vec<u8>,
     pub(crate) value: Masked,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct Change {
     pub(crate) id: String,
     pub(crate) revision: i64,
     pub(crate) time_ms: Option<i64>,
-    pub(crate) lineage: Vec<u8>,
+    pub(crate) timeline: Vec<u8>,
     /// The nearest revision before it that the vault has, if any.
     pub(crate) before: Option<i64>,
     /// The same from it on.
@@ -91,13 +91,13 @@ impl Mask<'_> {
             && let Some(version) = next.take()
         {
             next = changes.next().await?.map(|change| self.version(change));
-            let KeyChange { entry, deleted, lineage, .. } = &version.0;
+            let KeyChange { entry, deleted, timeline, .. } = &version.0;
             bytes += entry.value_bytes;
             if history.newest.is_none() && !deleted {
                 history.newest = Some(Newest {
                     revision: entry.mod_revision,
                     state: selectable(chain, &version.0),
-                    lineage: lineage.clone(),
+                    timeline: timeline.clone(),
                     value: self.whole(entry),
                 });
             }
@@ -148,7 +148,7 @@ impl Mask<'_> {
             id,
             revision,
             time_ms: change.time_ms,
-            lineage: change.lineage.clone(),
+            timeline: change.timeline.clone(),
             before: match change.time_ms {
                 Some(_) => Some(revision - 1),
                 None => before.map(|earlier| selectable(chain, earlier)),
@@ -166,6 +166,6 @@ impl Mask<'_> {
 
 /// The name of a change in links.
 pub(crate) fn change_id(change: &KeyChange) -> String {
-    let history = change.lineage.last_chunk().copied().map_or(0, u32::from_be_bytes);
+    let history = change.timeline.last_chunk().copied().map_or(0, u32::from_be_bytes);
     format!("{}-{history:08x}", change.entry.mod_revision)
 }

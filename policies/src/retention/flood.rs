@@ -57,7 +57,7 @@ mod tests {
             time_ms: minute * 60_000,
             revision: 0,
             proven_level: None,
-            lineage: Vec::new(),
+            timeline: Vec::new(),
             restorable: true,
             pin: None,
         };

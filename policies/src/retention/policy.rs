@@ -26,7 +26,7 @@ pub struct RetentionPolicy {
     pub monthly: u32,
     /// The same for years.
     pub yearly: u32,
-    /// Keeps the newest snapshot of each older lineage until this age, since the next lineage may
+    /// Keeps the newest snapshot of each older timeline until this age, since the next timeline may
     /// have been started by mistake.
     pub lineages: Duration,
 }
@@ -36,7 +36,7 @@ pub struct RetentionPolicy {
 /// `hourly` keeps the same 24, so this adds nothing to a vault that only an agent writes to.
 pub const RECENT: u32 = 24;
 
-/// How long the newest snapshot of an older lineage is kept by default.
+/// How long the newest snapshot of an older timeline is kept by default.
 pub const LINEAGES: Duration = Duration::from_secs(30 * 86_400);
 
 /// Why a policy was refused.

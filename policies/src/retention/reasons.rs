@@ -87,8 +87,8 @@ pub enum KeepReason {
         /// The end of the pin, milliseconds since 1970-01-01T00:00:00Z.
         expires_ms: Option<i64>,
     },
-    /// It is the newest snapshot of an older lineage.
-    OlderLineage {
+    /// It is the newest snapshot of an older timeline.
+    OlderTimeline {
         /// Its age, milliseconds.
         age_ms: i64,
         /// The age until which it is kept.
@@ -256,7 +256,7 @@ impl fmt::Display for KeepReason {
                 let until = super::clamped(*until);
                 write!(f, "pinned until {until}: {reason}")
             }
-            KeepReason::OlderLineage { age_ms, kept } => write!(
+            KeepReason::OlderTimeline { age_ms, kept } => write!(
                 f,
                 "last of an older timeline, kept for {} (age {})",
                 text(*kept),

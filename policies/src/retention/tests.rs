@@ -15,9 +15,9 @@ const LATEST_MS: i64 = NOON_MS + 60_000;
 
 fn fact(number: u64, time_ms: i64) -> SnapshotFact {
     let revision = i64::try_from(number).unwrap() * 100;
-    let lineage = b"first".to_vec();
+    let timeline = b"first".to_vec();
     let (proven_level, restorable, pin) = (None, true, None);
-    SnapshotFact { number, time_ms, revision, proven_level, lineage, restorable, pin }
+    SnapshotFact { number, time_ms, revision, proven_level, timeline, restorable, pin }
 }
 
 fn none() -> RetentionPolicy {
@@ -190,12 +190,12 @@ fn default_policy_keeps_a_backup_from_before_an_accident() {
     }
 }
 
-/// Without this rule, the first snapshots of a new lineage would replace the last good one of the
-/// previous lineage within the same hour.
+/// Without this rule, the first snapshots of a new timeline would replace the last good one of the
+/// previous timeline within the same hour.
 #[test]
-fn last_snapshot_of_an_older_lineage_is_kept_for_a_while() {
-    let of = |number, hours: i64, lineage: &str| SnapshotFact {
-        lineage: lineage.as_bytes().to_vec(),
+fn last_snapshot_of_an_older_timeline_is_kept_for_a_while() {
+    let of = |number, hours: i64, timeline: &str| SnapshotFact {
+        timeline: timeline.as_bytes().to_vec(),
         ..fact(number, NOON_MS - hours * HOUR_MS)
     };
     let mut snapshots = vec![of(1, 200, "a"), of(2, 199, "a"), of(3, 30, "b"), of(4, 29, "b")];
@@ -217,6 +217,6 @@ fn last_snapshot_of_an_older_lineage_is_kept_for_a_while() {
     assert_eq!(
         kept(30, &snapshots),
         [2, 3, 4, 6],
-        "the newest restorable one of the lineage is kept as well"
+        "the newest restorable one of the timeline is kept as well"
     );
 }

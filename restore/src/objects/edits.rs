@@ -131,7 +131,7 @@ pub fn selectable(chain: &Chain, change: &KeyChange) -> i64 {
     let own = change.entry.mod_revision;
     let mut snapshots = chain.catalogue().entries();
     let holder =
-        snapshots.find(|entry| entry.lineage_id == change.lineage && entry.revision >= own);
+        snapshots.find(|entry| entry.timeline_id == change.timeline && entry.revision >= own);
     holder.filter(|_| change.time_ms.is_none()).map_or(own, |entry| own.max(entry.compact_revision))
 }
 
@@ -164,7 +164,7 @@ pub async fn last_edit(
     let (mut after, mut has_gap) = (read(&later)?, false);
     while later.entry.version > 1 {
         let is_same_life = |earlier: &KeyChange| {
-            earlier.lineage == later.lineage
+            earlier.timeline == later.timeline
                 && earlier.entry.create_revision == later.entry.create_revision
         };
         let earlier = history.next().await?.filter(is_same_life).ok_or(EditError::Forgotten)?;

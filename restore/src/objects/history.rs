@@ -76,7 +76,7 @@ impl<'a> Step<'a> {
 /// A change after a gap is kept, since the line about the gap belongs to it.
 pub fn changes_only_status((change, after): &Version, earlier: Option<&Version>) -> bool {
     let follows = |(earlier, _): &&Version| {
-        earlier.lineage == change.lineage && earlier.entry.version + 1 == change.entry.version
+        earlier.timeline == change.timeline && earlier.entry.version + 1 == change.entry.version
     };
     let before = earlier.filter(follows).and_then(|(_, before)| before.as_ref());
     before.zip(after.as_ref()).is_some_and(|(before, after)| is_status_change(before, after))

@@ -12,14 +12,14 @@ use holdfast_kube::key_ids::key_id;
 use holdfast_kube::keyring::{Answer, PluginError, Plugins, Wrapped};
 use holdfast_policies::document::{LONGEST_BYTES, read_document};
 use holdfast_vault::chain::Chain;
-use holdfast_vault::keys::{Encrypted, KeyService, KmsConfig, ServiceError};
+use holdfast_vault::keys::{Encrypted, KmsConfig, KmsService, ServiceError};
 use tokio::runtime::Handle;
 use zeroize::Zeroizing;
 
 use crate::node::control_plane::coverage::{StoredNodes, find_keys, keys_of};
 
 /// Makes the client of a KMS plugin. The vault crate knows plugins only as a trait.
-pub type ConnectKms = Arc<dyn Fn(&KmsConfig) -> Arc<dyn KeyService> + Send + Sync>;
+pub type ConnectKms = Arc<dyn Fn(&KmsConfig) -> Arc<dyn KmsService> + Send + Sync>;
 
 /// The most searches through the vault's earlier files. One name can stand for several keys.
 const MOST_SEARCHES: usize = 32;

@@ -49,7 +49,7 @@ pub(super) async fn read(
         let Some(second) = stretch.get(1) else { continue };
 
         let mut history = past.history(is_own(*second).keys(Writes::All), 0);
-        history.skip_below(past.lineage(first), first.revision);
+        history.skip_below(past.timeline_id(first), first.revision);
         let mut done = HashSet::new();
         while let Some((written, KeyChange { entry, deleted, .. })) =
             past.next(&mut history, 0).await?

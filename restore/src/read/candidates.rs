@@ -57,7 +57,7 @@ pub async fn default_state(
     let name = number.to_string();
     let mut incomplete = Candidate::new(Holder::IncompleteSnapshot, &name, Position::default());
     (incomplete.quality, incomplete.bound.revision) = (Quality::Partial, revision);
-    if base.lineage_id != entry.lineage_id {
+    if base.timeline_id != entry.timeline_id {
         incomplete.timeline = Timeline::Later;
     }
     incomplete.text = format!(

@@ -52,7 +52,7 @@ impl From<SnapshotError> for FetchError {
 pub fn candidate(entry: &CatalogueEntry) -> Candidate {
     Candidate {
         number: entry.number,
-        lineage: <[u8; 16]>::try_from(&entry.lineage_id[..]).unwrap_or_default(),
+        timeline: <[u8; 16]>::try_from(&entry.timeline_id[..]).unwrap_or_default(),
         revision: entry.revision,
         compact_revision: entry.compact_revision,
         taken_ms: entry.moment_ms(),

@@ -58,7 +58,7 @@ pub struct Past<'a> {
     values: Values,
     needs_terminating: bool,
     /// The ids of the histories, oldest first.
-    lineages: Vec<&'a [u8]>,
+    timelines: Vec<&'a [u8]>,
     /// The parts of the vault that any search so far could not read.
     damage: RefCell<BTreeSet<String>>,
     /// What stands against the states that it has read.
@@ -84,8 +84,8 @@ impl<'a> Past<'a> {
     /// With a reader, values are read as Kubernetes objects.
     pub fn new(chain: &'a Chain, points: &'a Points<'a>, reader: Option<&Reader>) -> Past<'a> {
         let spans = &points.restorable.spans;
-        let mut lineages = Vec::from_iter(spans.iter().map(|span| &span.base.lineage_id[..]));
-        lineages.dedup();
+        let mut timelines = Vec::from_iter(spans.iter().map(|span| &span.base.timeline_id[..]));
+        timelines.dedup();
         let (values, breaks) = (Values(reader.cloned()), breaks::find(spans));
         Past {
             chain,
@@ -93,7 +93,7 @@ impl<'a> Past<'a> {
             breaks,
             values,
             needs_terminating: true,
-            lineages,
+            timelines,
             damage: RefCell::default(),
             of_states: RefCell::default(),
             gap_limit: Cell::default(),
@@ -152,7 +152,7 @@ impl<'a> Past<'a> {
     pub fn end(&self) -> Mark {
         let end = self.points.restorable.spans.last().map(|span| span.end());
         let (revision, time_ms) = end.map_or((0, 0), |end| (end.revision, end.time_ms));
-        Mark::new(self.lineages.len().saturating_sub(1), revision + 1, Some(time_ms))
+        Mark::new(self.timelines.len().saturating_sub(1), revision + 1, Some(time_ms))
     }
 
     /// Where a search for the last deletion begins.
@@ -167,13 +167,13 @@ impl<'a> Past<'a> {
     }
 
     /// The id of the history of a write.
-    pub(crate) fn lineage(&self, write: Mark) -> &'a [u8] {
-        self.lineages.get(write.history).copied().unwrap_or_default()
+    pub(crate) fn timeline_id(&self, write: Mark) -> &'a [u8] {
+        self.timelines.get(write.history).copied().unwrap_or_default()
     }
 
     /// The number of the history with this id.
-    pub fn history_of(&self, lineage: &[u8]) -> usize {
-        self.lineages.iter().rposition(|own| *own == lineage).unwrap_or(0)
+    pub fn history_of(&self, timeline: &[u8]) -> usize {
+        self.timelines.iter().rposition(|own| *own == timeline).unwrap_or(0)
     }
 
     /// The write after a state, with that state's time.
@@ -181,7 +181,7 @@ impl<'a> Past<'a> {
         let Some(entry) = self.chain.catalogue().get(state.number) else { return Mark::default() };
         let time_ms = state.log.as_ref().map_or(entry.moment_ms(), |tail| tail.time_ms);
         let revision = state.revision(entry.revision) + 1;
-        Mark::new(self.history_of(&entry.lineage_id), revision, Some(time_ms))
+        Mark::new(self.history_of(&entry.timeline_id), revision, Some(time_ms))
     }
 
     /// The write with this revision that follows `first` most closely: in the same history if that
@@ -190,7 +190,8 @@ impl<'a> Past<'a> {
         let (spans, newest) = (&self.points.restorable.spans, self.end().history);
         let mut marks = (first.history..=newest).map(|history| Mark::new(history, revision, None));
         marks.find(|mark| {
-            let mut own = spans.iter().filter(|span| span.base.lineage_id == self.lineage(*mark));
+            let mut own =
+                spans.iter().filter(|span| span.base.timeline_id == self.timeline_id(*mark));
             *mark >= first
                 && (mark.history == newest || own.any(|span| span.end().revision >= revision))
         })
@@ -221,18 +222,18 @@ impl<'a> Past<'a> {
     /// A snapshot that names the history of a write: the base of its last span.
     pub fn snapshot_of(&self, write: Mark) -> Option<u64> {
         let mut bases = self.points.restorable.spans.iter().map(|span| &span.base);
-        bases.rfind(|base| base.lineage_id == self.lineage(write)).map(|base| base.number)
+        bases.rfind(|base| base.timeline_id == self.timeline_id(write)).map(|base| base.number)
     }
 
     /// The state before a write or, if the log is damaged, the last one before the damage.
     pub(crate) async fn state_before(&self, write: Mark) -> Result<Selected, PointError> {
-        let (revision, lineage) = (write.revision - 1, Some(self.lineage(write)));
-        let state = match self.points.at_revision(revision, lineage).await {
+        let (revision, timeline) = (write.revision - 1, Some(self.timeline_id(write)));
+        let state = match self.points.at_revision(revision, timeline).await {
             Err(PointError::Unreached { reached, obstacle: Some(obstacle), .. })
                 if reached < revision =>
             {
                 self.note_damage(&[obstacle]);
-                self.points.at_revision(reached, lineage).await
+                self.points.at_revision(reached, timeline).await
             }
             found => found,
         };
@@ -258,7 +259,7 @@ impl<'a> Past<'a> {
         self.note_damage(history.obstacles());
         Ok(change?.filter(|change| change.served_ms.1 >= since_ms).map(|change| {
             let (history, (since_ms, until_ms)) =
-                (self.history_of(&change.lineage), change.served_ms);
+                (self.history_of(&change.timeline), change.served_ms);
             let mark = Mark::new(history, change.entry.mod_revision, change.time_ms);
             (Mark { served: Period { since_ms, until_ms }, ..mark }, change)
         }))

@@ -130,11 +130,11 @@ fn with_history_note(
         selected.add(Kind::OtherTimeline, text);
         return selected;
     }
-    let own = chain.head().lineage.as_ref().filter(|it| revision > it.fork_revision);
+    let own = chain.head().timeline.as_ref().filter(|it| revision > it.fork_revision);
     let ends = spans.iter().map(|it| (&it.base, it.route.through));
     let mut ends = ends.chain(chain.catalogue().entries().map(|it| (it, it.revision)));
     let other = ends.find(|(base, last)| {
-        own.is_some_and(|own| base.lineage_id == own.parent_id)
+        own.is_some_and(|own| base.timeline_id == own.parent_id)
             && (base.compact_revision..=*last).contains(&revision)
     });
     let Some((base, _)) = other else { return selected };
@@ -240,7 +240,7 @@ impl<'a> Points<'a> {
             && span.route.through <= through.unwrap_or(span.base.revision)
     }
 
-    /// The state at a revision, in the lineage of a snapshot. The next snapshot may have that very
+    /// The state at a revision, in the timeline of a snapshot. The next snapshot may have that very
     /// revision and other users, so then the named one is preferred.
     ///
     /// # Errors
@@ -251,13 +251,13 @@ impl<'a> Points<'a> {
         revision: i64,
     ) -> Result<Noted<Selected>, PointError> {
         let entry = self.chain.catalogue().get(select_in(self.chain, snapshot)?.peek().number);
-        let lineage = entry.map_or(&[][..], |it| &it.lineage_id);
-        let nearest = self.at_revision(revision, Some(lineage)).await?;
+        let timeline = entry.map_or(&[][..], |it| &it.timeline_id);
+        let nearest = self.at_revision(revision, Some(timeline)).await?;
         let Some(named) = entry.filter(|named| named.revision <= revision) else {
             return Ok(nearest);
         };
         let mut later = self.chain.catalogue().entries().filter(|it| it.number > named.number);
-        if later.find(|it| it.lineage_id == lineage).is_none_or(|next| next.revision != revision)
+        if later.find(|it| it.timeline_id == timeline).is_none_or(|next| next.revision != revision)
             || self.restorable.broken.contains_key(&named.number)
         {
             return Ok(nearest);
@@ -267,7 +267,7 @@ impl<'a> Points<'a> {
         Ok(if is_sound { own } else { nearest })
     }
 
-    /// The state at a revision, in the newest lineage that has it or in the `only` one.
+    /// The state at a revision, in the newest timeline that has it or in the `only` one.
     ///
     /// # Errors
     /// See [`PointError`].
@@ -279,7 +279,7 @@ impl<'a> Points<'a> {
     ) -> Result<Noted<Selected>, PointError> {
         let chain = self.chain;
         let entries = chain.catalogue().entries().rev();
-        let entries = entries.filter(|entry| only.is_none_or(|only| entry.lineage_id == only));
+        let entries = entries.filter(|entry| only.is_none_or(|only| entry.timeline_id == only));
         let (sound, broken): (Vec<_>, Vec<_>) =
             entries.partition(|entry| !self.restorable.broken.contains_key(&entry.number));
         let among = |entries: &[&CatalogueEntry]| {
@@ -293,14 +293,14 @@ impl<'a> Points<'a> {
         };
         let mut short: Option<LogTail> = None;
         let mut selected = None;
-        for lineage in sound.chunk_by(|a, b| a.lineage_id == b.lineage_id) {
+        for timeline in sound.chunk_by(|a, b| a.timeline_id == b.timeline_id) {
             let is_contained =
-                lineage.iter().any(|entry| fetch::candidate(entry).contains(revision));
-            if let Some(base) = lineage.iter().find(|entry| entry.revision <= revision)
+                timeline.iter().any(|entry| fetch::candidate(entry).contains(revision));
+            if let Some(base) = timeline.iter().find(|entry| entry.revision <= revision)
                 && base.revision < revision
                 && !chain.head().log_epochs().is_empty()
                 && !(is_contained
-                    && chain.head().has_failed_audit(&base.lineage_id, base.revision, revision))
+                    && chain.head().has_failed_audit(&base.timeline_id, base.revision, revision))
             {
                 let tail = self.tail(base, Until::Revision(revision)).await?;
                 // A snapshot that has the revision too takes the place of a damaged pack.
@@ -406,7 +406,8 @@ impl<'a> Points<'a> {
                 format!("the revision log leads only to revision {through}: {obstacle}"),
             );
         }
-        if through > after && self.chain.head().has_failed_audit(&base.lineage_id, after, through) {
+        if through > after && self.chain.head().has_failed_audit(&base.timeline_id, after, through)
+        {
             let text = format!(
                 "the log after revision {after} did not give etcd's HashKV, so changes may be \
                  missing in it; `--snapshot {}` does without it",
@@ -422,7 +423,7 @@ impl Selected {
     /// Whether the cluster was restored since this state.
     pub fn is_from_earlier_history(&self, chain: &Chain) -> bool {
         let [own, newest] = [chain.catalogue().get(self.number), chain.catalogue().latest()];
-        own.map(|it| &it.lineage_id) != newest.map(|it| &it.lineage_id)
+        own.map(|it| &it.timeline_id) != newest.map(|it| &it.timeline_id)
     }
 
     fn continued_by(mut self, base: &CatalogueEntry, tail: LogTail) -> Selected {

@@ -6,8 +6,8 @@
 //! future means that some clock is wrong: it gives a caveat, and no time selects that snapshot.
 //! A snapshot can be restored at every revision from its compaction revision to its own:
 //! newer records are dropped, but leases and users are those of the snapshot, and a note says so.
-//! Lineages can use the same revisions, so the newest lineage takes precedence, and a note says if
-//! an older one is used.
+//! Timelines can use the same revisions, so the newest timeline takes precedence, and a note says
+//! if an older one is used.
 
 use std::fmt;
 use std::str::FromStr;
@@ -40,8 +40,8 @@ pub enum Selector {
 pub struct Candidate {
     /// Its number, which is that of the commit that created it.
     pub number: u64,
-    /// The lineage it belongs to.
-    pub lineage: [u8; 16],
+    /// The timeline it belongs to.
+    pub timeline: [u8; 16],
     /// Its revision.
     pub revision: i64,
     /// Its compaction revision; -1 for none.
@@ -205,7 +205,7 @@ pub(super) fn select_from(
 
 fn description(chosen: &Candidate, newest: &Candidate) -> Vec<String> {
     let mut notes = Vec::new();
-    if chosen.lineage != newest.lineage {
+    if chosen.timeline != newest.timeline {
         notes.push(format!(
             "snapshot {} belongs to an older timeline: the cluster's history was replaced since \
              then, for example by a restore",
@@ -256,12 +256,12 @@ fn at_revision(
     newest_first: &[&Candidate],
     revision: i64,
 ) -> Result<Noted<Selected>, SelectError> {
-    let newest_lineage = newest_first.first().map(|head| head.lineage);
+    let newest_timeline = newest_first.first().map(|head| head.timeline);
     // The lowest revision above the requested one: its leases and users are the closest.
     let order = |candidate: &&&Candidate| {
-        let older_lineage = Some(candidate.lineage) != newest_lineage;
+        let older_timeline = Some(candidate.timeline) != newest_timeline;
         let proven = candidate.proven_level.map_or(0, |level| level + 1);
-        (older_lineage, candidate.revision, std::cmp::Reverse((proven, candidate.number)))
+        (older_timeline, candidate.revision, std::cmp::Reverse((proven, candidate.number)))
     };
     let chosen = newest_first.iter().filter(|one| one.contains(revision)).min_by_key(order);
     let Some(chosen) = chosen else {

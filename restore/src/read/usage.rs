@@ -135,7 +135,7 @@ impl Usage {
         tally: &mut Tally,
     ) -> Result<Vec<RangeInclusive<i64>>, BrowseError> {
         let since_ms = self.since_ms.unwrap_or(i64::MIN);
-        let is_own = |entry: &CatalogueEntry| entry.lineage_id == newest.lineage_id;
+        let is_own = |entry: &CatalogueEntry| entry.timeline_id == newest.timeline_id;
         let older = chain.catalogue().entries().filter(|one| one.moment_ms() < since_ms);
         let mut first = older.filter(|one| is_own(one)).map(|one| one.revision + 1).max();
         let (mut through, mut untimed) = (self.revision, Vec::new());

@@ -26,7 +26,7 @@ struct Users {
 pub async fn doubt(chain: &Chain, selected: &Selected) -> Option<Caveat> {
     let base = chain.catalogue().get(selected.number)?;
     let revision = selected.revision(base.revision);
-    let others = chain.catalogue().entries().filter(|other| other.lineage_id == base.lineage_id);
+    let others = chain.catalogue().entries().filter(|other| other.timeline_id == base.timeline_id);
     let others: Vec<&CatalogueEntry> = match selected.trim_to {
         Some(_) => others.rev().filter(|other| other.revision <= revision).collect(),
         None if selected.is_after_snapshot => others

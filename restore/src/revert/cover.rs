@@ -46,7 +46,8 @@ impl Cover {
         let newest = entry(selected.number);
         // The log may have gone on since the plan.
         if selected.revision(newest.revision) > plan.etcd_revision
-            && let Ok(then) = points.at_revision(plan.etcd_revision, Some(&newest.lineage_id)).await
+            && let Ok(then) =
+                points.at_revision(plan.etcd_revision, Some(&newest.timeline_id)).await
         {
             selected = then.peek().clone();
         }

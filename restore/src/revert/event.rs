@@ -144,8 +144,8 @@ impl Event<'_> {
         {
             return Ok(Noted::new((table, true)));
         }
-        let lineage = Some(self.past.lineage(self.last));
-        match (points.at_revision(self.last.revision, lineage).await, etcd) {
+        let timeline = Some(self.past.timeline_id(self.last));
+        match (points.at_revision(self.last.revision, timeline).await, etcd) {
             (Ok(state), _) => {
                 let table = KeyTable::read(chain, state.peek(), range).await?;
                 Ok(state.map(|_| (table, true)))
@@ -160,7 +160,7 @@ impl Event<'_> {
     /// The writes from the event's beginning on, newest first.
     fn history(&self, keys: &Wanted, writes: Writes) -> KeyHistory<'_> {
         let mut history = self.past.history(keys.keys(writes), 0);
-        history.skip_through(self.past.lineage(self.first), self.first.revision - 1);
+        history.skip_through(self.past.timeline_id(self.first), self.first.revision - 1);
         history
     }
 

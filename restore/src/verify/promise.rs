@@ -36,7 +36,7 @@ pub fn holes(chain: &Chain, found: &Restorable) -> Vec<Hole> {
         let Some(reason) = found.broken.get(&entry.number) else { continue };
         let time_ms = entry.moment_ms();
         let covers = |interval: &Interval| {
-            interval.lineage == entry.lineage_id
+            interval.timeline == entry.timeline_id
                 && interval.first_ms <= time_ms
                 && (interval.first..=interval.last).contains(&entry.revision)
         };

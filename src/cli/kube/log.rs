@@ -89,7 +89,7 @@ pub(super) async fn run(arguments: &LogArguments, outcome: &Outcome) -> anyhow::
         };
         let (mut current, mut count) = (Some(first), 0);
         let present =
-            chain.catalogue().latest().map(|it| it.lineage_id.to_vec()).unwrap_or_default();
+            chain.catalogue().latest().map(|it| it.timeline_id.to_vec()).unwrap_or_default();
         let (mut later, mut last, mut out) = (present.clone(), None, output::data());
         let limit = arguments.limit.map_or(usize::MAX, NonZeroUsize::get);
         while let Some(version) = current.filter(|it| it.0.served_ms.1 >= since_ms)
@@ -99,15 +99,15 @@ pub(super) async fn run(arguments: &LogArguments, outcome: &Outcome) -> anyhow::
             if arguments.no_status && changes_only_status(&version, current.as_ref()) {
                 continue;
             }
-            let lineage = &version.0.lineage;
+            let timeline = &version.0.timeline;
             let at = Position {
                 count,
-                is_earlier: *lineage != present,
-                is_last_of_history: *lineage != later,
+                is_earlier: *timeline != present,
+                is_last_of_history: *timeline != later,
             };
             print(&mut out, (arguments, secrecy.as_ref()), at, (&version, current.as_ref()))?;
             out.flush()?;
-            (count, later) = (count + 1, version.0.lineage.clone());
+            (count, later) = (count + 1, version.0.timeline.clone());
             last = Some(version.0);
         }
         if arguments.output == Output::Json {

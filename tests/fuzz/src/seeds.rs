@@ -16,7 +16,7 @@ use holdfast_vault::format::{
 };
 use holdfast_vault::proto::segment_ref::Class;
 use holdfast_vault::proto::{
-    Body, CatalogueEntry, CataloguePage, Commit, Facts, Ledger, LedgerEntry, Lineage, LogObject,
+    Body, CatalogueEntry, CataloguePage, Commit, Facts, Ledger, LedgerEntry, Timeline, LogObject,
     LogPosition, NodeFile, NodeFiles, ObjectKind, ObjectRef, PackIndex, PageRef, SmallBucket,
 };
 use prost::Message;
@@ -157,7 +157,7 @@ fn body_pieces() -> Option<Vec<u8>> {
     let body = Body {
         vault_id: fixture.vault.to_bytes(),
         cluster_id: fixture.cluster.to_bytes(),
-        lineage_id: Bytes::from_static(&[5; 16]),
+        timeline_id: Bytes::from_static(&[5; 16]),
         facts: Some(Facts { revision: 12, compact_revision: -1, ..Facts::default() }),
         ..Body::default()
     };
@@ -216,7 +216,7 @@ fn example_commit(number: u64) -> Commit {
         body_id: body.object_id.clone(),
         body_size_bytes: body.size_bytes,
         body_sha256: body.sha256.clone(),
-        lineage_id: Bytes::from_static(&[5; 16]),
+        timeline_id: Bytes::from_static(&[5; 16]),
         revision: 12,
         ..CatalogueEntry::default()
     };
@@ -228,10 +228,10 @@ fn example_commit(number: u64) -> Commit {
         writer_id: Bytes::from_static(&[6; 16]),
         attempt_id: Bytes::copy_from_slice(&[fill; 16]),
         epoch: 1,
-        lineage: Some(Lineage {
-            lineage_id: Bytes::from_static(&[5; 16]),
+        timeline: Some(Timeline {
+            timeline_id: Bytes::from_static(&[5; 16]),
             since_number: 1,
-            ..Lineage::default()
+            ..Timeline::default()
         }),
         time_ms: 1_700_000_000_000,
         floor: 1,

@@ -119,7 +119,7 @@ async fn the_log_goes_on_in_a_restored_cluster_but_not_in_a_foreign_one() {
     let mut agent = active(&site).await;
     agent.stored(write(&restored.client(), [put("restored", "", 0)]).await).await;
     assert_eq!(printed(&site, "ls").await, "first\nlogged\nrestored\n");
-    assert_eq!(printed(&site, "ls --revision 3").await, "first\nlogged\n", "from the old lineage");
+    assert_eq!(printed(&site, "ls --revision 3").await, "first\nlogged\n", "from the old timeline");
     site.back_up().await;
     agent.logged("The revision log gives the member's HashKV").await;
 }

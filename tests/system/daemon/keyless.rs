@@ -1,4 +1,4 @@
-//! An agent starts while the key service is unreachable. With a recovery key, backups continue;
+//! An agent starts while the KMS is unreachable. With a recovery key, backups continue;
 //! without one, the stream waits in the spool.
 
 use super::recorded::{Damage, files};
@@ -78,7 +78,7 @@ async fn assert_only_a_mark_supersedes(site: &Site, etcd: &Etcd, chain: &Path) {
 
 #[tokio::test]
 #[ignore = "needs a KMS plugin"]
-async fn backups_continue_without_key_service_with_a_recovery_key() {
+async fn backups_continue_without_kms_with_a_recovery_key() {
     let mut plugin = KeyPlugin::start();
     let (etcd, site) = vault_of(&plugin).await;
     let recovery_key = init_with_recovery_key(&site);
@@ -96,17 +96,17 @@ async fn backups_continue_without_key_service_with_a_recovery_key() {
     let (status, reason) = agent.page("/healthz").unwrap();
     assert!(status != 200 && reason.contains("KMS is unreachable"), "{status} {reason}");
 
-    // The printed recovery key alone restores the newest snapshot, from the relief chain, without a
-    // key service.
-    let relief = std::fs::read_dir(site.path("vault/relief")).unwrap().next().unwrap().unwrap();
-    let relief = std::fs::read_dir(relief.path()).unwrap().next().unwrap().unwrap();
-    let relief = relief.file_name().into_string().unwrap();
+    // The printed recovery key alone restores the newest snapshot, from the fallback chain, without
+    // a KMS.
+    let fallback = std::fs::read_dir(site.path("vault/relief")).unwrap().next().unwrap().unwrap();
+    let fallback = std::fs::read_dir(fallback.path()).unwrap().next().unwrap().unwrap();
+    let fallback = fallback.file_name().into_string().unwrap();
     let recovery_key_file = site.path("paper").display().to_string();
     let data_dir = site.path("restored").display().to_string();
     let restore = ["restore", "--from", site.url(), "--recovery-key-file", &recovery_key_file];
     let place = ["--name", "copy", "--data-dir", &data_dir, "--peer-url"];
     let revision = expected.revision.to_string();
-    let state = ["--cluster", &relief, "--revision", &revision];
+    let state = ["--cluster", &fallback, "--revision", &revision];
     let rest = [&["http://127.0.0.1:2380", "--bump", "none"][..], &state].concat();
     site.succeed(&[&restore[..], &place, &rest].concat()).await;
     let options = Options::new(any_etcd()).with_data_dir(&site.path("restored"));
@@ -115,10 +115,10 @@ async fn backups_continue_without_key_service_with_a_recovery_key() {
     assert_eq!(expected.differences(&found), Vec::<String>::new());
     let list = ["snapshots", "--from", site.url(), "--recovery-key-file", &recovery_key_file];
     let output = site.succeed(&list).await;
-    assert!(output.err.contains(&relief), "the relief chain is mentioned: {}", output.err);
+    assert!(output.err.contains(&fallback), "the fallback chain is mentioned: {}", output.err);
 
     // The vault's own state is older, whatever the store's clock says about the fallback chain.
-    let chain = site.path(&format!("vault/c/{relief}"));
+    let chain = site.path(&format!("vault/c/{fallback}"));
     set_dates(&chain, SystemTime::now() - Duration::from_secs(3 * 86_400));
     let exported = site.path("exported.db").display().to_string();
     let export = [&["vault", "export", "--to", &exported], &list[1..]].concat();
@@ -131,17 +131,17 @@ async fn backups_continue_without_key_service_with_a_recovery_key() {
     assert!(refusal.contains("a fallback chain has a newer state"), "{refusal}");
     drop(lost);
 
-    // The key service returns: the missing wrapped keys are added, the alarm ends, and the service
-    // alone opens the relief chain.
+    // The KMS returns: the missing wrapped keys are added, the alarm ends, and the service
+    // alone opens the fallback chain.
     plugin.restart();
     agent.until("holdfast_recovery_only_seeds", |seeds| seeds == 0.0).await;
     agent.until(DONE, |done| done >= 2.0).await;
-    assert_eq!(files(&site.path("vault/relief"), &format!("{relief}-")).len(), 1, "it is marked");
+    assert_eq!(files(&site.path("vault/relief"), &format!("{fallback}-")).len(), 1, "it is marked");
     agent.until("holdfast_alarms", |alarms| alarms == 0.0).await;
     assert_eq!(agent.metric(SERVICE), Some(1.0));
     assert_eq!(agent.page("/healthz").unwrap().0, 200);
     drop(agent);
-    site.succeed(&site.on_vault(&["vault", "check", "--level", "2", "--cluster", &relief])).await;
+    site.succeed(&site.on_vault(&["vault", "check", "--level", "2", "--cluster", &fallback])).await;
 
     assert_only_a_mark_supersedes(&site, &etcd, &chain).await;
 
@@ -176,11 +176,14 @@ async fn without_recovery_key_the_stream_waits_in_the_spool() {
     for words in ["waits in the spool in", "is lost if the agent stops", "kek-1"] {
         assert!(reason.contains(words), "{words}: {reason}");
     }
-    assert!(!site.path("vault/relief").exists(), "without a recovery key there is no relief chain");
+    assert!(
+        !site.path("vault/relief").exists(),
+        "without a recovery key there is no fallback chain"
+    );
     let asked = agent.log().matches("Received the whole stream.").count();
     assert_eq!(asked, 1, "etcd was read once\n{}", agent.tail());
 
-    // The cluster is lost, then the key service returns: the waiting stream is stored.
+    // The cluster is lost, then the KMS returns: the waiting stream is stored.
     etcd.kill().await;
     plugin.restart();
     agent.until(DONE, |done| done >= 1.0).await;

@@ -168,7 +168,7 @@ async fn a_compaction_that_overtakes_the_log_is_an_alarm_and_a_snapshot() {
 }
 
 #[tokio::test]
-async fn a_rollback_after_the_snapshot_begins_a_lineage() {
+async fn a_rollback_after_the_snapshot_begins_a_timeline() {
     let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     etcd.stop().await;

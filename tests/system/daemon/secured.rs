@@ -1,4 +1,4 @@
-//! The agent with TLS, authentication and a key service together, and with renewed certificates.
+//! The agent with TLS, authentication and a KMS together, and with renewed certificates.
 
 use super::running::{Agent, QUICK, configure};
 use holdfast_peers::any_etcd;
@@ -23,7 +23,7 @@ async fn secured() -> (Etcd, Arc<Pki>) {
 
 #[tokio::test]
 #[ignore = "needs a KMS plugin"]
-async fn agent_works_with_password_tls_and_key_service() {
+async fn agent_works_with_password_tls_and_kms() {
     let (etcd, pki) = secured().await;
     let plugin = KeyPlugin::start();
     let site = Site::on_disk();

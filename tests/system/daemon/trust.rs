@@ -154,8 +154,8 @@ async fn a_shorter_window_of_the_log_waits_for_the_operator() {
     let mut vault = open(&site, None).await;
     let first = vault.snapshots().remove(0);
     for window_ms in [48 * 3_600_000, 1] {
-        let (lineage_id, after_revision) = (first.lineage_id.clone(), first.revision);
-        let new = NewEpoch { lineage_id, after_revision, window_ms, ..NewEpoch::default() };
+        let (timeline_id, after_revision) = (first.timeline_id.clone(), first.revision);
+        let new = NewEpoch { timeline_id, after_revision, window_ms, ..NewEpoch::default() };
         vault.begin_epoch(&new).await.unwrap();
     }
     for _ in 0..2 {

@@ -7,7 +7,7 @@
 use crate::limits::{check_encrypted, check_status, shorten};
 use crate::v2::key_management_service_client::KeyManagementServiceClient;
 use crate::v2::{DecryptRequest, EncryptRequest, StatusRequest};
-use holdfast_vault::keys::{Encrypted, KeyService, KmsConfig, ServiceError, ServiceStatus};
+use holdfast_vault::keys::{Encrypted, KmsConfig, KmsService, ServiceError, ServiceStatus};
 use hyper_util::rt::TokioIo;
 use std::error::Error;
 use std::path::PathBuf;
@@ -35,7 +35,7 @@ pub struct Plugin {
 }
 
 /// Creates a client for the vault without connecting. Must be called inside a tokio runtime.
-pub fn connect(config: &KmsConfig) -> Arc<dyn KeyService> {
+pub fn connect(config: &KmsConfig) -> Arc<dyn KmsService> {
     Arc::new(Plugin::new(config))
 }
 
@@ -123,7 +123,7 @@ impl Plugin {
 }
 
 #[async_trait::async_trait]
-impl KeyService for Plugin {
+impl KmsService for Plugin {
     async fn status(&self) -> Result<ServiceStatus, ServiceError> {
         let answer = self
             .call(|| {

@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
 use holdfast_kms::Plugin;
-use holdfast_vault::keys::{Encrypted, KeyService, KmsConfig, ServiceError};
+use holdfast_vault::keys::{Encrypted, KmsConfig, KmsService, ServiceError};
 use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};

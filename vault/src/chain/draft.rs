@@ -2,15 +2,15 @@
 //! function that builds the commit from them.
 //!
 //! Only this file copies from commit to commit what must never get lost: vault, cluster, tag key,
-//! seeds, recovery key, lineage, stores, holds, pins and high-water mark.
+//! seeds, recovery key, timeline, stores, holds, pins and high-water mark.
 
 use super::catalogue::{Catalogue, CatalogueEdit};
 use super::rules;
 use super::state::State;
 use crate::format::{ObjectId, WriterId};
 use crate::proto::{
-    Action, AgentPolicy, CatalogueEntry, Claim, Commit, HighWater, Hold, LedgerRef, Lineage,
-    NodeIndex, ObjectRef, Pin, RevisionLog, Seed,
+    Action, AgentPolicy, CatalogueEntry, Claim, Commit, HighWater, Hold, LedgerRef, NodeIndex,
+    ObjectRef, Pin, RevisionLog, Seed, Timeline,
 };
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,8 +35,8 @@ pub struct Draft {
     pub seeds: Vec<Seed>,
     /// Seeds to drop, by id.
     pub dropped_seeds: Vec<Bytes>,
-    /// A new lineage.
-    pub lineage: Option<Lineage>,
+    /// A new timeline.
+    pub timeline: Option<Timeline>,
     /// A high-water mark; the commit gets the higher of this and the head's.
     pub high_water: Option<HighWater>,
     /// All pins after this commit; `None`: as in the head.
@@ -93,9 +93,9 @@ impl Draft {
         let head = state.head();
         let number = head.number + 1;
         let bytes = |ids: &[ObjectId]| ids.iter().map(ObjectId::to_bytes).collect();
-        let lineage =
-            self.lineage.clone().map(|lineage| Lineage { since_number: number, ..lineage });
-        let earlier_lineages = earlier_lineages(head, lineage.is_some(), catalogue);
+        let timeline =
+            self.timeline.clone().map(|timeline| Timeline { since_number: number, ..timeline });
+        let earlier_timelines = earlier_timelines(head, timeline.is_some(), catalogue);
         Commit {
             number,
             previous_sha256: Bytes::copy_from_slice(state.sha256()),
@@ -103,8 +103,8 @@ impl Draft {
             writer_id: attempt.writer.to_bytes(),
             attempt_id: attempt.id.to_bytes(),
             epoch: self.new_epoch.unwrap_or(head.epoch),
-            lineage: lineage.or_else(|| head.lineage.clone()),
-            earlier_lineages,
+            timeline: timeline.or_else(|| head.timeline.clone()),
+            earlier_timelines,
             time_ms: rules::commit_time_ms(attempt.now_ms, attempt.store_ms, Some(head)),
             store_time_ms: attempt.store_ms,
             floor: self.floor.max(head.floor),
@@ -164,21 +164,21 @@ impl Draft {
     }
 }
 
-/// The earlier lineages that a snapshot in `catalogue` belongs to, and their parents.
-fn earlier_lineages(head: &Commit, new: bool, catalogue: &Catalogue) -> Vec<Lineage> {
-    let mut earlier = head.earlier_lineages.clone();
-    if let Some(left) = head.lineage.as_ref().filter(|_| new) {
+/// The earlier timelines that a snapshot in `catalogue` belongs to, and their parents.
+fn earlier_timelines(head: &Commit, new: bool, catalogue: &Catalogue) -> Vec<Timeline> {
+    let mut earlier = head.earlier_timelines.clone();
+    if let Some(left) = head.timeline.as_ref().filter(|_| new) {
         earlier.push(left.clone());
     }
     let mut wanted: BTreeSet<Bytes> =
-        catalogue.entries().map(|entry| entry.lineage_id.clone()).collect();
-    let children = earlier.iter().chain(&head.lineage);
+        catalogue.entries().map(|entry| entry.timeline_id.clone()).collect();
+    let children = earlier.iter().chain(&head.timeline);
     let parents: Vec<Bytes> = children
-        .filter(|lineage| wanted.contains(&lineage.lineage_id))
-        .map(|lineage| lineage.parent_id.clone())
+        .filter(|timeline| wanted.contains(&timeline.timeline_id))
+        .map(|timeline| timeline.parent_id.clone())
         .collect();
     wanted.extend(parents);
-    earlier.retain(|lineage| wanted.contains(&lineage.lineage_id));
+    earlier.retain(|timeline| wanted.contains(&timeline.timeline_id));
     earlier
 }
 

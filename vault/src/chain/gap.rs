@@ -77,7 +77,7 @@ impl Gap {
 /// A chain in which no gap was found this time is not for use, and must be loaded as a whole.
 ///
 /// # Errors
-/// The store or the key service doesn't answer.
+/// The store or the KMS doesn't answer.
 pub(super) async fn open(access: Arc<Access>) -> Result<Option<Chain>, ChainError> {
     let read_boot_ms = access.clock().boot_ms();
     let mut gaps = Vec::new();

@@ -28,7 +28,7 @@ impl WriterKeys {
         let made_boot_ms = access.clock().boot_ms();
         let mut data = DataSeed::random(&mut **access.entropy());
         let mut wrapped = access.wrap_with(access.providers(), data.seed()).await;
-        if wrapped.as_ref().is_err_and(AccessError::is_key_service)
+        if wrapped.as_ref().is_err_and(AccessError::is_kms)
             && let Some((spare, wrap)) = access.take_spare(chain.head())
         {
             (data, wrapped) = (spare, Ok(wrap));

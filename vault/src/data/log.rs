@@ -91,10 +91,10 @@ impl Commit {
     }
 
     /// Whether an audit failed for any revision above `after`, up to `through`.
-    pub fn has_failed_audit(&self, lineage: &[u8], after: i64, through: i64) -> bool {
+    pub fn has_failed_audit(&self, timeline: &[u8], after: i64, through: i64) -> bool {
         let mut failed = self.revision_log.iter().flat_map(|log| &log.failed_audits);
         failed.any(|one| {
-            one.lineage_id == lineage
+            one.timeline_id == timeline
                 && one.after_revision < through
                 && after < one.through_revision
         })

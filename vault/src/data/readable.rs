@@ -86,7 +86,7 @@ impl Vault {
                 }
                 Ok(Added::Locked) => drop(locked.insert(seed.seed_id.clone())),
                 Ok(Added::Nothing) => {}
-                Err(error) if error.is_key_service() => repair.kms_failure = Some(error),
+                Err(error) if error.is_kms() => repair.kms_failure = Some(error),
                 Err(error) => return Err(error.into()),
             }
             locked.extend(lack.is_unreadable.then(|| seed.seed_id.clone()));
@@ -136,7 +136,7 @@ impl Vault {
         for id in Vec::from_iter(needed.flat_map(|id| SeedId::from_bytes(id))) {
             match access.ensure_seed(id).await {
                 Err(AccessError::Store(error)) if error.is_temporary() => return Err(error.into()),
-                Err(error) if error.is_key_service() => return Err(error),
+                Err(error) if error.is_kms() => return Err(error),
                 // The next backup stores again what lies under a seed that does not open.
                 Ok(()) | Err(_) => {}
             }
@@ -282,7 +282,7 @@ impl Vault {
                     Err(AccessError::Store(error)) if !error.is_lost_or_unavailable() => {
                         return Err(error);
                     }
-                    Err(error @ AccessError::Locked { .. }) if !error.is_key_service() => {
+                    Err(error @ AccessError::Locked { .. }) if !error.is_kms() => {
                         "none of the given keys opens it; see `holdfast vault keys`".to_owned()
                     }
                     Err(error) => error.to_string(),

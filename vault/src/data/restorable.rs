@@ -70,7 +70,7 @@ pub struct RecoveryPoint {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Interval {
     /// The history.
-    pub lineage: Bytes,
+    pub timeline: Bytes,
     /// The lowest revision.
     pub first: i64,
     /// The highest revision.
@@ -167,7 +167,7 @@ impl Restorable {
         let mut checked = BTreeMap::new();
         for base in entries {
             let is_reached = spans.last().is_some_and(|span| {
-                span.base.lineage_id == base.lineage_id
+                span.base.timeline_id == base.timeline_id
                     && span.route.after() < span.route.through
                     && base.revision < span.route.through
             });
@@ -216,7 +216,7 @@ impl Restorable {
             self.problem = Some(format!("snapshot {} is broken: {reason}", latest.number));
             let earlier = chain.catalogue().entries().rev().find(|entry| {
                 entry.number < latest.number
-                    && entry.lineage_id == latest.lineage_id
+                    && entry.timeline_id == latest.timeline_id
                     && !self.broken.contains_key(&entry.number)
             });
             if let Some(base) = earlier {
@@ -252,7 +252,8 @@ impl Restorable {
     /// The last object of the log, if the newest state ends with it.
     pub fn log_end(&self) -> Option<Place> {
         let (run, newest) = self.log.runs().last().zip(self.newest.as_ref())?;
-        let leads_there = self.problem.is_none() && run.listed.lineage_id == newest.base.lineage_id;
+        let leads_there =
+            self.problem.is_none() && run.listed.timeline_id == newest.base.timeline_id;
         leads_there.then(|| (run.epoch(), run.numbers.end - 1))
     }
 
@@ -274,7 +275,7 @@ impl Restorable {
         let mut intervals: Vec<Interval> = Vec::new();
         for span @ Span { base, route } in &self.spans {
             let next = Interval {
-                lineage: base.lineage_id.clone(),
+                timeline: base.timeline_id.clone(),
                 first: base.compact_revision.max(1),
                 last: route.through,
                 first_ms: base.moment_ms(),
@@ -288,14 +289,14 @@ impl Restorable {
             match intervals.last_mut() {
                 // An uncompacted snapshot has the lost revisions, but not their times.
                 Some(last)
-                    if last.lineage == next.lineage
+                    if last.timeline == next.timeline
                         && last.last < next.last
                         && matches!(last.obstacle, Some(Obstacle::Lost(_))) =>
                 {
                     let first = next.first.max(last.last + 1);
                     intervals.push(Interval { first, ..next });
                 }
-                Some(last) if last.lineage == next.lineage && next.first <= last.last + 1 => {
+                Some(last) if last.timeline == next.timeline && next.first <= last.last + 1 => {
                     let (first, first_ms) = (last.first, last.first_ms);
                     *last =
                         Interval { first, first_ms, has_log: last.has_log || next.has_log, ..next };
@@ -319,7 +320,7 @@ async fn sound_span(chain: &Chain, log: &Log, base: &CatalogueEntry) -> Option<S
     {
         return None;
     }
-    let has_log = log.runs().iter().any(|run| run.listed.lineage_id == base.lineage_id);
+    let has_log = log.runs().iter().any(|run| run.listed.timeline_id == base.timeline_id);
     // Only read ahead; the route asks for it again.
     let digest = OptionFuture::from(has_log.then(|| log.last_record_digest(chain, base)));
     let listed = futures::join!(log.find_listed(base), digest).0.ok()?;
@@ -358,7 +359,7 @@ pub async fn open_newest_seeds(chain: &Chain) {
 
 /// Reads at the same time what would otherwise be read one after the other. Errors show later.
 async fn warm_up(chain: &Chain, log: &Log, latest: &CatalogueEntry) {
-    if !log.runs().iter().any(|run| run.listed.lineage_id == latest.lineage_id) {
+    if !log.runs().iter().any(|run| run.listed.timeline_id == latest.timeline_id) {
         return;
     }
     let first = log.runs().first().map_or(0, |run| run.listed.since_number);

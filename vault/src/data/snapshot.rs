@@ -172,8 +172,8 @@ impl super::vault::Vault {
 
 #[crate::boxed]
 async fn newest_facts(chain: &Chain) -> Result<crate::proto::Facts, SnapshotError> {
-    let lineage = chain.catalogue().latest().map(|latest| &latest.lineage_id);
-    for entry in chain.catalogue().entries().rev().filter(|it| Some(&it.lineage_id) == lineage) {
+    let timeline = chain.catalogue().latest().map(|latest| &latest.timeline_id);
+    for entry in chain.catalogue().entries().rev().filter(|it| Some(&it.timeline_id) == timeline) {
         match read_body(chain, entry).await {
             Err(error) if error.is_lost_or_unavailable() => {}
             read => return Ok(read?.body.facts.unwrap_or_default()),
@@ -217,7 +217,7 @@ pub(crate) async fn read_body(
     let opened = open_body(&bytes, &expected, &access.keyring())?;
     let body = &opened.body;
     let belongs =
-        body.base_number.checked_add(1) == Some(number) && body.lineage_id == entry.lineage_id;
+        body.base_number.checked_add(1) == Some(number) && body.timeline_id == entry.timeline_id;
     if belongs {
         return Ok(opened);
     }

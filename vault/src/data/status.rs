@@ -198,7 +198,7 @@ fn bounded(status: &Status) -> Status {
         status.problems.push(crate::proto::Problem { id, text, since_ms: 0, origin: None });
     }
     let problems = status.problems.iter_mut().flat_map(|one| [&mut one.id, &mut one.text]);
-    let round = status.last_round.iter_mut().map(|round| &mut round.outcome);
+    let round = status.last_backup.iter_mut().map(|round| &mut round.outcome);
     let drill = status.failed_drill.iter_mut().flat_map(|one| [&mut one.level, &mut one.reason]);
     let own = [&mut status.host, &mut status.agent_version];
     problems.chain(round).chain(drill).chain(own).for_each(|text| truncate(text, TEXT_BYTES));
@@ -224,7 +224,7 @@ fn truncate(text: &mut String, limit: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::{FailedDrill, LastRound, Origin, Problem};
+    use crate::proto::{FailedDrill, LastBackup, Origin, Problem};
     use prost::Message;
 
     #[test]
@@ -246,7 +246,7 @@ mod tests {
         let status = Status {
             host: long.clone(),
             problems: (0..5000).map(problem).collect(),
-            last_round: Some(LastRound { outcome: long.clone(), ..LastRound::default() }),
+            last_backup: Some(LastBackup { outcome: long.clone(), ..LastBackup::default() }),
             failed_drill: Some(FailedDrill { reason: long.clone(), ..FailedDrill::default() }),
             ..Status::default()
         };

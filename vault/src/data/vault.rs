@@ -284,10 +284,12 @@ impl Vault {
             None => self.newest_facts().await?.etcd_cluster_id == claim.etcd_cluster_id,
         };
         if is_free && self.head().claim.as_ref() != Some(claim) {
-            let lineage = self.head().lineage.clone();
+            let timeline = self.head().timeline.clone();
             let draft = Draft { claim: Some(Some(claim.clone())), ..Draft::of(Kind::Claim, 0, "") };
-            self.small_commit(|chain| Ok((chain.head().lineage == lineage).then(|| draft.clone())))
-                .await?;
+            self.small_commit(|chain| {
+                Ok((chain.head().timeline == timeline).then(|| draft.clone()))
+            })
+            .await?;
         }
         Ok(self.head().claim.as_ref() == Some(claim))
     }

@@ -117,7 +117,7 @@ pub fn live_of(segment: &SegmentRef) -> Result<RoaringBitmap, BitmapError> {
 /// frames in its object.
 pub(crate) fn check_body(body: &Body, frames: usize) -> Result<(), String> {
     for (what, bytes) in
-        [("vault", &body.vault_id), ("cluster", &body.cluster_id), ("lineage", &body.lineage_id)]
+        [("vault", &body.vault_id), ("cluster", &body.cluster_id), ("timeline", &body.timeline_id)]
     {
         is_id(bytes).ok_or_else(|| format!("its {what} id does not have 16 bytes"))?;
     }

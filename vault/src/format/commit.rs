@@ -122,12 +122,12 @@ pub fn check_commit(commit: &Commit) -> Result<(), String> {
     if commit.previous_sha256.len() != if first { 0 } else { 32 } {
         return Err("the digest of the previous commit is missing or does not have 32 bytes".into());
     }
-    let lineage = commit.lineage.as_ref().ok_or("it has no timeline")?;
+    let timeline = commit.timeline.as_ref().ok_or("it has no timeline")?;
     let ids = [
         ("writer", &commit.writer_id),
         ("attempt", &commit.attempt_id),
         ("cluster", &commit.cluster_id),
-        ("lineage", &lineage.lineage_id),
+        ("timeline", &timeline.timeline_id),
     ];
     for (what, bytes) in ids {
         is_id(bytes).ok_or_else(|| format!("its {what} id does not have 16 bytes"))?;
@@ -190,7 +190,7 @@ pub fn check_entries(entries: &[CatalogueEntry], after: u64, newest: u64) -> Res
             return Err(format!("catalogue entry {number} is out of order"));
         }
         if is_id(&entry.body_id).is_none()
-            || is_id(&entry.lineage_id).is_none()
+            || is_id(&entry.timeline_id).is_none()
             || entry.body_sha256.len() != 32
         {
             return Err(format!("catalogue entry {number} is incomplete"));

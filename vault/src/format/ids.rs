@@ -96,7 +96,7 @@ id!(
 );
 id!(
     /// A history of a cluster. A restore from outside begins a new one.
-    LineageId
+    TimelineId
 );
 id!(
     /// A store among a vault's stores.

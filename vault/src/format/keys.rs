@@ -29,7 +29,7 @@ pub use provider::{KeyName, ProviderKind, Providers, Sealing};
 pub use recovery::{Recipient, RecoveryKey};
 pub use recovery_text::RecoveryTextError;
 pub use seed::{DataSeed, IndexSeed, Seed};
-pub use service::{Encrypted, KeyService, ServiceError, ServiceStatus};
+pub use service::{Encrypted, KmsService, ServiceError, ServiceStatus};
 pub use wrap::{NewWrap, OpenedSeed, SealedWrap, WrapError, WrapName};
 
 #[cfg(test)]

@@ -253,7 +253,7 @@ fn range_of(messages: &[LogObject]) -> Option<PackRange> {
     for (index, message) in (0..).zip(messages) {
         let own = message.position.as_ref()?;
         let follows = (own.epoch, own.number) == (start.epoch, start.number.checked_add(index)?)
-            && own.lineage_id == start.lineage_id
+            && own.timeline_id == start.timeline_id
             && message.after_revision == after
             && message.through_revision() == own.through_revision
             && (index == 0 || message.gap.is_none());

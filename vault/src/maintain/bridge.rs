@@ -7,8 +7,8 @@
 use super::hidden::LogSearch;
 use crate::chain::{Bridge, ChainError, CommitOutcome, Gap};
 use crate::data::vault::Vault;
+use crate::open::fallback::superseded::delete_stale_marks;
 use crate::open::init::VaultError;
-use crate::open::relief::superseded::delete_stale_marks;
 use crate::store::StoreError;
 
 /// How often a bridge is planned while other writers commit first.

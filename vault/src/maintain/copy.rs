@@ -19,8 +19,8 @@ use crate::data::restorable::{KINDS, Restorable, Scope};
 use crate::data::status;
 use crate::data::vault::Vault;
 use crate::format::{MAX_CLEAR_BYTES, ROOT_NAME, decode_root, sha256};
-use crate::open::relief::Relief;
-use crate::open::relief::superseded::copy_marks;
+use crate::open::fallback::Fallback;
+use crate::open::fallback::superseded::copy_marks;
 use crate::proto::ObjectKind;
 use crate::store::{MAX_LISTED, ObjectInfo, Store, StoreError};
 use bytes::Bytes;
@@ -141,8 +141,8 @@ impl Vault {
         chain.check_writable()?;
         let root = missing_root(chain, target).await?;
         check_same_chain(chain, target, &listed, mode).await?;
-        if let Some(stands_for) = self.relief_of() {
-            Relief { cluster: chain.access().cluster(), stands_for }.mark(target).await?;
+        if let Some(stands_for) = self.fallback_of() {
+            Fallback { cluster: chain.access().cluster(), stands_for }.mark(target).await?;
         }
         let mut log = log::compare(chain, target, earlier, &doubted).await?;
         let (objects, commits) = match is_current {
@@ -168,7 +168,7 @@ impl Vault {
                 return Err(transfer::not_returned(target, ROOT_NAME).into());
             }
         }
-        if !is_current && self.relief_of().is_none() {
+        if !is_current && self.fallback_of().is_none() {
             copy_marks(chain, target).await?;
         }
         if mode == CopyMode::Mirror && !newest_may_need(chain, &report.unavailable).await {

@@ -29,7 +29,7 @@ pub struct Hidden {
     pub first: String,
     /// A moment as of which the vault is whole.
     pub before_ms: i64,
-    /// When the last log object or relief commit was added, if that was after this moment.
+    /// When the last log object or fallback commit was added, if that was after this moment.
     pub continued_ms: Option<i64>,
 }
 
@@ -74,7 +74,7 @@ impl VaultError {
         match self {
             VaultError::Chain(ChainError::Store(error)) => error.is_loss(),
             VaultError::Chain(ChainError::Keys(AccessError::Store(error))) => error.is_loss(),
-            error => crate::open::relief::key_service_away(error).is_none(),
+            error => crate::open::fallback::kms_away(error).is_none(),
         }
     }
 }

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct ContiguousPacks<'a>(Vec<Group<'a>>);
 
 struct Group<'a> {
-    lineage: &'a [u8],
+    timeline: &'a [u8],
     packs: Vec<(ObjectId, &'a PackRange)>,
 }
 
@@ -28,7 +28,7 @@ impl<'a> ContiguousPacks<'a> {
         });
         let group = |packs: &[(ObjectId, &'a PackRange)]| {
             let epoch = epochs.iter().find(|listed| listed.epoch == packs[0].1.epoch)?;
-            Some(Group { lineage: &epoch.lineage_id, packs: packs.to_vec() })
+            Some(Group { timeline: &epoch.timeline_id, packs: packs.to_vec() })
         };
         ContiguousPacks(groups.filter_map(group).collect())
     }
@@ -39,9 +39,9 @@ impl<'a> ContiguousPacks<'a> {
         base: &CatalogueEntry,
         entry: &CatalogueEntry,
     ) -> Option<&[(ObjectId, &'a PackRange)]> {
-        self.0.iter().find_map(|Group { lineage, packs }| {
-            let is_own = base.lineage_id == lineage
-                && entry.lineage_id == lineage
+        self.0.iter().find_map(|Group { timeline, packs }| {
+            let is_own = base.timeline_id == timeline
+                && entry.timeline_id == timeline
                 && (packs[0].1.after_revision..=entry.revision).contains(&base.revision);
             let with =
                 |revision: i64| packs.partition_point(|(_, pack)| pack.through_revision < revision);
@@ -52,8 +52,8 @@ impl<'a> ContiguousPacks<'a> {
 
     /// Whether packs reach back to a snapshot.
     pub(super) fn reach(&self, entry: &CatalogueEntry) -> bool {
-        self.0.iter().any(|Group { lineage, packs }| {
-            entry.lineage_id == lineage && packs[0].1.after_revision <= entry.revision
+        self.0.iter().any(|Group { timeline, packs }| {
+            entry.timeline_id == timeline && packs[0].1.after_revision <= entry.revision
         })
     }
 }
@@ -92,7 +92,7 @@ pub(super) fn needs(
                 // The oldest snapshot shares the least with it.
                 let earlier = snapshots.iter().find(|(earlier, fate)| {
                     *fate == Fate::Expired
-                        && earlier.lineage_id == entry.lineage_id
+                        && earlier.timeline_id == entry.timeline_id
                         && earlier.revision < entry.revision
                 });
                 needed.extend(earlier.into_iter().flat_map(|(earlier, _)| only_of(entry, earlier)));

@@ -25,7 +25,7 @@ pub(crate) use sweep::unnamed;
 use crate::chain::{Chain, ChainError};
 use crate::data::log::Log;
 use crate::data::vault::Vault;
-use crate::open::relief::superseded::delete_stale_marks;
+use crate::open::fallback::superseded::delete_stale_marks;
 use crate::store::{ABANDONED_MS, Deletions, ObjectInfo, StoreError, with_reserve};
 use bytes::Bytes;
 use expiry::Expiry;

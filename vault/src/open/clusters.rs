@@ -105,13 +105,13 @@ impl Vault {
     }
 }
 
-/// The clusters of a vault, including relief chains and those without a commit.
+/// The clusters of a vault, including fallback chains and those without a commit.
 pub(crate) async fn all(store: &Store) -> Result<Vec<ClusterId>, StoreError> {
     let folders = store.folders(CLUSTERS).await?;
     Ok(folders.iter().filter_map(|name| name.parse().ok()).collect())
 }
 
-/// The clusters that have a chain, including relief chains.
+/// The clusters that have a chain, including fallback chains.
 pub(crate) async fn with_commits(store: &Store) -> Result<Vec<ClusterId>, StoreError> {
     let all = all(store).await?;
     keep_with_commits(store, all).await
@@ -134,7 +134,7 @@ async fn keep_with_commits(
     Ok(found)
 }
 
-/// The selected cluster, or the only one that is not a relief chain.
+/// The selected cluster, or the only one that is not a fallback chain.
 pub(crate) async fn choose(
     store: &Store,
     wanted: Option<ClusterId>,
@@ -177,10 +177,11 @@ pub(crate) async fn with_names(
     named.await.unwrap_or_else(|error| error)
 }
 
-/// The clusters that have a folder, without relief chains.
+/// The clusters that have a folder, without fallback chains.
 async fn own_folders(store: &Store) -> Result<Vec<ClusterId>, StoreError> {
-    let (reliefs, mut all) = futures::try_join!(crate::open::relief::reliefs(store), all(store))?;
-    all.retain(|cluster| reliefs.iter().all(|relief| relief.cluster != *cluster));
+    let (fallbacks, mut all) =
+        futures::try_join!(crate::open::fallback::fallbacks(store), all(store))?;
+    all.retain(|cluster| fallbacks.iter().all(|fallback| fallback.cluster != *cluster));
     Ok(all)
 }
 

@@ -86,10 +86,10 @@ impl Past {
         let commits: Vec<_> = clusters.filter(|own| !is_removed(own)).flat_map(continued).collect();
         let clusters: BTreeSet<_> = commits.iter().map(|it| it.cluster()).collect();
         shown.retain(|Last { version: ObjectVersion { name, .. }, deleted_ms }| {
-            let relief = name.strip_prefix("relief/").and_then(|it| it.rsplit('/').next());
+            let fallback = name.strip_prefix("relief/").and_then(|it| it.rsplit('/').next());
             deleted_ms.is_none()
                 || Usage::of(name) != Usage::Changing
-                || relief.is_some_and(|it| clusters.contains(it))
+                || fallback.is_some_and(|it| clusters.contains(it))
         });
         Past::of(shown.iter().chain(commits.clone()).chain(log).map(|it| it.version), time_ms)
     }

@@ -303,7 +303,7 @@ async fn fork(setup: Setup) -> Vault {
     snapshot(&mut vault, &etcd, &small()).await;
     (other.raft_index, other.revision, other.compacted) = (3, 1_000_000, 999_999);
     other.put("/registry/pods/after", 100);
-    let options = SnapshotOptions { new_lineage: Some("restored elsewhere".into()), ..small() };
+    let options = SnapshotOptions { new_timeline: Some("restored elsewhere".into()), ..small() };
     setup.advance(1);
     snapshot(&mut vault, &other, &options).await;
     vault

@@ -7,7 +7,7 @@ use crate::etcd::continuity::{Continuity, HistoryEnd};
 use crate::log::rival;
 use crate::report::problems::Kind;
 use crate::report::state::AgentState;
-use crate::snapshot::RoundReport;
+use crate::snapshot::BackupReport;
 use futures::future::LocalBoxFuture;
 use holdfast_api::client::Client;
 use holdfast_vault::Vault;
@@ -27,7 +27,7 @@ const LONGEST_LOG_DELAY: Duration = Duration::from_secs(150);
 pub struct Backup<'a> {
     config: &'a Config,
     vault: Vault,
-    round: LocalBoxFuture<'a, Result<RoundReport, Error>>,
+    backup: LocalBoxFuture<'a, Result<BackupReport, Error>>,
     pub(super) lock: Rc<ReclaimLock>,
 }
 
@@ -40,17 +40,17 @@ pub(super) enum Taken {
 }
 
 impl<'a> Backup<'a> {
-    /// `round` takes a backup into `vault`.
+    /// `backup` takes a backup into `vault`.
     pub fn new(
         config: &'a Config,
         vault: Vault,
-        round: impl Future<Output = Result<RoundReport, Error>> + 'a,
+        backup: impl Future<Output = Result<BackupReport, Error>> + 'a,
     ) -> Backup<'a> {
         let mut token = [0; 8];
         vault.access().entropy().fill(&mut token);
         let token = u64::from_le_bytes(token);
         let lock = Rc::new(ReclaimLock::new(vault.access(), token));
-        Backup { config, vault, round: Box::pin(round), lock }
+        Backup { config, vault, backup: Box::pin(backup), lock }
     }
 
     /// During NOSPACE, only the log's writer may store snapshots if it has no lease. Gives the
@@ -101,8 +101,8 @@ impl<'a> Backup<'a> {
         let limit = self.config.etcd.snapshot_timeout + self.config.etcd.hash_timeout;
         let late = |_| format!("the backup has taken over {limit:?}; {}", super::NO_BACKUP);
         let report = match logged {
-            Some(_) => RoundReport::default(),
-            None => tokio::time::timeout(limit, self.round).await.map_err(late)??,
+            Some(_) => BackupReport::default(),
+            None => tokio::time::timeout(limit, self.backup).await.map_err(late)??,
         };
         let began = Instant::now();
         let end = loop {

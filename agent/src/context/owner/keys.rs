@@ -30,7 +30,7 @@ impl VaultOwner {
         loop {
             if let Some(vault) = self.last_read() {
                 let prepared = vault.prepare_for_kms_outage().await;
-                self.shared.note_kms(prepared.as_ref().is_err_and(AccessError::is_key_service));
+                self.shared.note_kms(prepared.as_ref().is_err_and(AccessError::is_kms));
                 match prepared {
                     Ok(()) => tracing::debug!("Opened and wrapped data keys in advance."),
                     Err(error) => tracing::debug!(%error, "Cannot prepare for a KMS outage."),

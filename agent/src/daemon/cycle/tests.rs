@@ -32,7 +32,7 @@ fn drilling() -> Settings {
 fn ran(seconds: i64) -> RunHistory {
     let moment = Some(at(seconds));
     RunHistory {
-        last_round: moment,
+        last_backup: moment,
         last_attempt: moment,
         last_drill: moment,
         ..RunHistory::default()
@@ -47,12 +47,12 @@ fn started(actions: &[Action]) -> Option<Job> {
 }
 
 #[test]
-fn a_round_is_followed_by_a_prune_and_a_drill() {
+fn a_backup_is_followed_by_a_prune_and_a_drill() {
     let mut cycle = Cycle::new(settings(), RunHistory::default());
-    assert_eq!(started(&cycle.step(Event::Wake, at(10))), Some(Job::Round));
+    assert_eq!(started(&cycle.step(Event::Wake, at(10))), Some(Job::Backup));
     assert_eq!(cycle.step(Event::Wake, at(20)), [], "a job runs");
-    let actions = cycle.step(Event::Finished(Job::Round, Ending::Done), at(40));
-    assert_eq!(actions, [Action::Start(Job::Prune, Cause::AfterRound)]);
+    let actions = cycle.step(Event::Finished(Job::Backup, Ending::Done), at(40));
+    assert_eq!(actions, [Action::Start(Job::Prune, Cause::AfterBackup)]);
     let actions = cycle.step(Event::Finished(Job::Prune, Ending::Failed), at(50));
     assert_eq!(
         started(&actions),
@@ -65,40 +65,40 @@ fn a_round_is_followed_by_a_prune_and_a_drill() {
     let actions = cycle.step(Event::Wake, at(3600));
     assert_eq!(
         actions,
-        [Action::Start(Job::Round, Cause::Schedule(RunReason::Tick { at: at(3600) }))]
+        [Action::Start(Job::Backup, Cause::Schedule(RunReason::Tick { at: at(3600) }))]
     );
 }
 
 #[test]
-fn missed_rounds_are_made_up_for_by_one() {
+fn missed_backups_are_made_up_for_by_one() {
     let mut cycle = Cycle::new(settings(), ran(-5 * 3600));
     let actions = cycle.step(Event::Wake, at(10));
     let reason = RunReason::Missed { first: at(-4 * 3600), count: 5 };
-    assert_eq!(actions, [Action::Start(Job::Round, Cause::Schedule(reason))]);
-    cycle.step(Event::Finished(Job::Round, Ending::Done), at(20));
+    assert_eq!(actions, [Action::Start(Job::Backup, Cause::Schedule(reason))]);
+    cycle.step(Event::Finished(Job::Backup, Ending::Done), at(20));
     cycle.step(Event::Finished(Job::Prune, Ending::Done), at(30));
     assert_eq!(started(&cycle.step(Event::Wake, at(60))), None);
 }
 
 #[test]
-fn pauses_after_failed_rounds_double_also_over_restarts() {
+fn pauses_after_failed_backups_double_also_over_restarts() {
     let mut cycle = Cycle::new(settings(), RunHistory::default());
     let mut now = 0;
     let mut pauses = Vec::new();
     for _ in 0..8 {
-        assert_eq!(started(&cycle.step(Event::Wake, at(now))), Some(Job::Round));
-        let actions = cycle.step(Event::Finished(Job::Round, Ending::Failed), at(now));
+        assert_eq!(started(&cycle.step(Event::Wake, at(now))), Some(Job::Backup));
+        let actions = cycle.step(Event::Finished(Job::Backup, Ending::Failed), at(now));
         let [Action::WaitUntil(next)] = actions[..] else { panic!("{actions:?}") };
         let pause = next.duration_since(at(now)).as_secs();
         let mut restarted = Cycle::new(settings(), cycle.run_history());
         assert_eq!(started(&restarted.step(Event::Wake, at(now + pause - 1))), None);
-        assert_eq!(started(&restarted.step(Event::Wake, at(now + pause))), Some(Job::Round));
+        assert_eq!(started(&restarted.step(Event::Wake, at(now + pause))), Some(Job::Backup));
         now += pause;
         pauses.push(pause);
     }
     assert_eq!(pauses, [30, 60, 120, 240, 480, 900, 900, 900]);
     cycle.step(Event::Wake, at(now));
-    cycle.step(Event::Finished(Job::Round, Ending::Done), at(now));
+    cycle.step(Event::Finished(Job::Backup, Ending::Done), at(now));
     assert_eq!(cycle.run_history().failures, 0);
 }
 
@@ -106,20 +106,20 @@ fn pauses_after_failed_rounds_double_also_over_restarts() {
 fn missing_wraps_are_added_again_until_that_succeeds() {
     let mut cycle = Cycle::new(Settings { drills: None, ..settings() }, RunHistory::default());
     cycle.step(Event::Wake, at(0));
-    let actions = cycle.step(Event::Finished(Job::Round, Ending::RecoveryKeyOnly), at(10));
+    let actions = cycle.step(Event::Finished(Job::Backup, Ending::RecoveryKeyOnly), at(10));
     assert_eq!(actions, [Action::WaitUntil(at(40))], "no prune: the chain cannot be read");
-    assert!(cycle.run_history().last_round.is_some(), "the cluster is protected");
+    assert!(cycle.run_history().last_backup.is_some(), "the cluster is protected");
     assert_eq!(started(&cycle.step(Event::Wake, at(40))), Some(Job::Rewrap));
     let actions = cycle.step(Event::Finished(Job::Rewrap, Ending::Failed), at(50));
     assert_eq!(actions, [Action::WaitUntil(at(110))]);
     assert_eq!(started(&cycle.step(Event::Wake, at(110))), Some(Job::Rewrap));
     let actions = cycle.step(Event::Finished(Job::Rewrap, Ending::Done), at(111));
     assert_eq!(actions, [Action::WaitUntil(at(3600))]);
-    // A scheduled round comes first, and its result shows whether wraps are missing.
+    // A scheduled backup comes first, and its result shows whether wraps are missing.
     cycle.step(Event::Wake, at(3600));
-    cycle.step(Event::Finished(Job::Round, Ending::RecoveryKeyOnly), at(3610));
-    assert_eq!(started(&cycle.step(Event::Wake, at(7200))), Some(Job::Round));
-    let actions = cycle.step(Event::Finished(Job::Round, Ending::Done), at(7210));
+    cycle.step(Event::Finished(Job::Backup, Ending::RecoveryKeyOnly), at(3610));
+    assert_eq!(started(&cycle.step(Event::Wake, at(7200))), Some(Job::Backup));
+    let actions = cycle.step(Event::Finished(Job::Backup, Ending::Done), at(7210));
     assert_eq!(started(&actions), Some(Job::Prune));
 }
 
@@ -185,49 +185,49 @@ fn a_drill_elsewhere_is_checked_at_once_after_a_failure() {
 }
 
 #[test]
-fn a_requested_round_begins_after_the_request() {
-    let requested = [Action::Start(Job::Round, Cause::Requested)];
+fn a_requested_backup_begins_after_the_request() {
+    let requested = [Action::Start(Job::Backup, Cause::Requested)];
     let mut cycle = Cycle::new(settings(), ran(0));
-    assert_eq!(cycle.step(Event::RoundRequested, at(5)), requested);
+    assert_eq!(cycle.step(Event::BackupRequested, at(5)), requested);
     assert_eq!(
-        cycle.step(Event::RoundRequested, at(6)),
+        cycle.step(Event::BackupRequested, at(6)),
         [],
         "the running round began before the request"
     );
-    let actions = cycle.step(Event::Finished(Job::Round, Ending::Done), at(7));
+    let actions = cycle.step(Event::Finished(Job::Backup, Ending::Done), at(7));
     assert_eq!(actions, requested, "before the prune");
-    let actions = cycle.step(Event::Finished(Job::Round, Ending::Failed), at(8));
+    let actions = cycle.step(Event::Finished(Job::Backup, Ending::Failed), at(8));
     assert_eq!(started(&actions), Some(Job::Prune), "the prune of the round before");
     // The pause after a failure does not delay a request.
     cycle.step(Event::Finished(Job::Prune, Ending::Done), at(9));
-    assert_eq!(cycle.step(Event::RoundRequested, at(10)), requested);
+    assert_eq!(cycle.step(Event::BackupRequested, at(10)), requested);
 
     let mut drilling = Cycle::new(drilling(), ran(0));
     assert_eq!(started(&drilling.step(Event::Wake, at(1800))), Some(Job::Drill));
-    assert_eq!(drilling.step(Event::RoundRequested, at(1801)), [Action::Abandon(Job::Drill)]);
+    assert_eq!(drilling.step(Event::BackupRequested, at(1801)), [Action::Abandon(Job::Drill)]);
     let actions = drilling.step(Event::Finished(Job::Drill, Ending::Abandoned), at(1802));
     assert_eq!(actions, requested);
-    drilling.step(Event::Finished(Job::Round, Ending::Done), at(1803));
+    drilling.step(Event::Finished(Job::Backup, Ending::Done), at(1803));
     let actions = drilling.step(Event::Finished(Job::Prune, Ending::Done), at(1804));
     assert_eq!(started(&actions), Some(Job::Drill), "it starts again");
 
     let mut ending = Cycle::new(settings(), RunHistory::default());
     ending.step(Event::Wake, at(0));
     ending.step(Event::Terminate, at(1));
-    assert_eq!(started(&ending.step(Event::RoundRequested, at(2))), None);
+    assert_eq!(started(&ending.step(Event::BackupRequested, at(2))), None);
 }
 
 #[test]
-fn a_clock_that_was_set_back_does_not_stop_the_rounds() {
+fn a_clock_that_was_set_back_does_not_stop_the_backups() {
     for failures in [0, 3] {
         let mut cycle = Cycle::new(settings(), RunHistory { failures, ..ran(86_400) });
         let mut actions = cycle.step(Event::Wake, at(10));
-        for job in [Job::Round, Job::Prune, Job::Drill] {
+        for job in [Job::Backup, Job::Prune, Job::Drill] {
             assert_eq!(started(&actions), Some(job), "the time of the last one is not known");
             actions = cycle.step(Event::Finished(job, Ending::Done), at(10));
         }
         assert_eq!(actions, [Action::WaitUntil(at(3600))]);
-        assert_eq!(started(&cycle.step(Event::Wake, at(3600))), Some(Job::Round));
+        assert_eq!(started(&cycle.step(Event::Wake, at(3600))), Some(Job::Backup));
     }
 }
 
@@ -236,19 +236,19 @@ fn sigterm_ends_an_idle_agent_and_each_job_as_specified() {
     let mut idle = Cycle::new(settings(), ran(0));
     assert_eq!(idle.step(Event::Terminate, at(5)), [Action::Exit]);
 
-    let mut round = Cycle::new(settings(), RunHistory::default());
-    round.step(Event::Wake, at(0));
-    assert_eq!(round.step(Event::Terminate, at(5)), [Action::WaitUntil(at(25))]);
-    let actions = round.step(Event::Finished(Job::Round, Ending::Done), at(15));
+    let mut backup = Cycle::new(settings(), RunHistory::default());
+    backup.step(Event::Wake, at(0));
+    assert_eq!(backup.step(Event::Terminate, at(5)), [Action::WaitUntil(at(25))]);
+    let actions = backup.step(Event::Finished(Job::Backup, Ending::Done), at(15));
     assert_eq!(actions, [Action::Exit], "it finished in time; no prune follows");
-    assert!(round.run_history().last_round.is_some());
+    assert!(backup.run_history().last_backup.is_some());
 
     let mut slow = Cycle::new(settings(), RunHistory::default());
     slow.step(Event::Wake, at(0));
     slow.step(Event::Terminate, at(5));
     assert_eq!(slow.step(Event::Wake, at(24)), [Action::WaitUntil(at(25))]);
     let actions = slow.step(Event::Wake, at(25));
-    assert_eq!(actions, [Action::Abandon(Job::Round), Action::WaitUntil(at(40))]);
+    assert_eq!(actions, [Action::Abandon(Job::Backup), Action::WaitUntil(at(40))]);
     assert_eq!(slow.step(Event::Wake, at(39)), [Action::WaitUntil(at(40))]);
     assert_eq!(slow.step(Event::Wake, at(40)), [Action::Exit], "the job does not end");
 
@@ -256,8 +256,8 @@ fn sigterm_ends_an_idle_agent_and_each_job_as_specified() {
     twice.step(Event::Wake, at(0));
     twice.step(Event::Terminate, at(5));
     let actions = twice.step(Event::Terminate, at(6));
-    assert_eq!(actions, [Action::Abandon(Job::Round), Action::WaitUntil(at(21))]);
-    let actions = twice.step(Event::Finished(Job::Round, Ending::Abandoned), at(7));
+    assert_eq!(actions, [Action::Abandon(Job::Backup), Action::WaitUntil(at(21))]);
+    let actions = twice.step(Event::Finished(Job::Backup, Ending::Abandoned), at(7));
     assert_eq!(actions, [Action::Exit]);
     assert_eq!(twice.run_history(), RunHistory::default(), "a stopped round leaves no trace");
 
@@ -306,18 +306,18 @@ proptest! {
                 Op::Pass(seconds) => { now += seconds; Event::Wake }
                 Op::Finish(ending) => match running.take() {
                     Some(job) => {
-                        if job == Job::Round && ending == Ending::Failed {
+                        if job == Job::Backup && ending == Ending::Failed {
                             failed_at = Some((now, failed_at.map_or(1, |(_, count)| count + 1)));
                         }
                         let is_done = matches!(ending, Ending::Done | Ending::RecoveryKeyOnly);
-                        if job == Job::Round && is_done {
+                        if job == Job::Backup && is_done {
                             failed_at = None;
                         }
                         Event::Finished(job, ending)
                     }
                     None => Event::Wake,
                 },
-                Op::Asked => { asked = true; Event::RoundRequested }
+                Op::Asked => { asked = true; Event::BackupRequested }
                 Op::Drilled => Event::DrillReported,
                 Op::Terminate => { terminated = true; Event::Terminate }
             };
@@ -328,9 +328,9 @@ proptest! {
             if let Some(job) = started(&actions) {
                 prop_assert!(running.is_none(), "{job} beside {running:?}");
                 prop_assert!(!terminated);
-                prop_assert!(job == Job::Round || !asked, "{job} before the requested round");
-                let was_asked = job == Job::Round && std::mem::take(&mut asked);
-                if let (Job::Round, Some((when, count)), false) = (job, failed_at, was_asked) {
+                prop_assert!(job == Job::Backup || !asked, "{job} before the requested round");
+                let was_asked = job == Job::Backup && std::mem::take(&mut asked);
+                if let (Job::Backup, Some((when, count)), false) = (job, failed_at, was_asked) {
                     let pause = settings().backoff.after(count).as_secs();
                     prop_assert!(now - when >= pause || now < when, "{now} {when} {pause}");
                 }

@@ -58,7 +58,7 @@ impl Worker {
     /// Gives the last report, and leaves its `target`.
     async fn prove_all(&self, target: &mut DrillTarget) -> Proof {
         let config = self.context.config.drill.as_ref().ok_or("no drill is configured")?;
-        // The first drill follows the first round, and needs the keys among the files.
+        // The first drill follows the first backup, and needs the keys among the files.
         files::wait_for_first(&self.context).await;
         // The drill must also prove that the configured keys open the vault.
         let mut vault = self.context.vault.open_cold().await?;

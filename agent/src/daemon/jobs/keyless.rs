@@ -1,55 +1,55 @@
-//! Rounds while the key service is away, and the work that is left when it is back.
+//! Backups while the KMS is away, and the work that is left when it is back.
 //!
-//! Nothing is ever stored unencrypted, and rounds are not paused:
+//! Nothing is ever stored unencrypted, and backups are not paused:
 //!
-//! - With a recovery key, snapshots go into a relief chain or, if the vault is open already, under
-//!   its data seed. Only the recovery key opens them until the missing wraps are added.
-//! - Without a recovery key, the newest stream waits in the encrypted spool. Each scheduled round
-//!   replaces it. It is stored when the key service is back, if etcd gives no newer one. A process
-//!   that ends after one round keeps nothing and says so.
+//! - With a recovery key, snapshots go into a fallback chain or, if the vault is open already,
+//!   under its data seed. Only the recovery key opens them until the missing wraps are added.
+//! - Without a recovery key, the newest stream waits in the encrypted spool. Each scheduled backup
+//!   replaces it. It is stored when the KMS is back, if etcd gives no newer one. A process
+//!   that ends after one backup keeps nothing and says so.
 //!
 //! Both are an alarm while they last.
 
-use super::relief_check::{LaterRound, Listing, ReliefChains};
-use super::relief_pause::Wait;
-use super::round::run_or_store_waiting;
+use super::backup::run_or_store_waiting;
+use super::fallback_check::{FallbackChains, LaterBackup, Listing};
+use super::fallback_pause::Wait;
 use super::{JobResult, Worker};
 use crate::context::Context;
 use crate::daemon::cycle::{Ending, Job};
 use crate::report::metrics::seconds;
 use crate::report::problems::{Alarm, Kind};
 use crate::report::state::AgentState;
-use crate::snapshot::{MemberSnapshot, Round, RoundError, RoundReport};
+use crate::snapshot::{Backup, BackupError, BackupReport, MemberSnapshot};
 use crate::vaults::{self, OpenError};
 use holdfast_vault::keys::Keyring;
 use holdfast_vault::vault::Vault;
 use jiff::Timestamp;
 
-/// What exists only because the key service was away.
+/// What exists only because the KMS was away.
 #[derive(Default)]
 pub(super) struct Keyless {
-    /// The relief chain of this process.
-    pub(super) relief: Option<Vault>,
+    /// The fallback chain of this process.
+    pub(super) fallback: Option<Vault>,
     /// The snapshot that waits in the spool.
     pub(super) waiting: Option<MemberSnapshot>,
-    /// Why another relief chain may not begin yet.
+    /// Why another fallback chain may not begin yet.
     pub(super) wait: Option<Wait>,
-    /// Relief chains of earlier processes.
-    pub(super) earlier: ReliefChains,
+    /// Fallback chains of earlier processes.
+    pub(super) earlier: FallbackChains,
 }
 
 impl Worker {
-    /// Adds the wraps that could not be made while the key service was away, and checks the relief
+    /// Adds the wraps that could not be made while the KMS was away, and checks the fallback
     /// chains of earlier processes.
     pub(super) async fn add_missing_wraps(&mut self) -> JobResult {
         let owner = self.context.vault.clone();
         let rewrap = async |vault: &mut Vault| {
             let missing = self.rewrap_open_vaults(vault).await;
             let listing = self.keyless.earlier.list(vault, self.context.env.clock.now_ms()).await;
-            self.check_relief_chains(vault, listing, None).await;
-            // Restores ask about the relief chain until a round has marked it.
+            self.check_fallback_chains(vault, listing, None).await;
+            // Restores ask about the fallback chain until a backup has marked it.
             if missing.is_empty() && self.keyless.earlier.has_unmarked {
-                self.link.round_wanted.notify_one();
+                self.link.backup_wanted.notify_one();
             }
             let locked = self.keyless.earlier.alarm();
             let error = missing.first().map(|alarm| alarm.text.clone());
@@ -58,7 +58,7 @@ impl Worker {
             self.context.set_alarms(is_about_wraps, missing.into_iter().chain(locked));
             Ok::<_, OpenError>(error)
         };
-        // If the key service is still away, the existing alarm says so.
+        // If the KMS is still away, the existing alarm says so.
         let error = owner.lend(rewrap).await.unwrap_or_else(|error| Some(error.to_string()));
         match &error {
             None => self.context.metrics.done("wraps"),
@@ -74,23 +74,23 @@ impl Worker {
         JobResult { job: Job::Rewrap, ending, report: None, error }
     }
 
-    pub(super) async fn check_relief_chains(
+    pub(super) async fn check_fallback_chains(
         &mut self,
         vault: &mut Vault,
         listing: Option<Listing>,
-        round: Option<LaterRound<'_>>,
+        backup: Option<LaterBackup<'_>>,
     ) {
-        let Keyless { earlier, relief, .. } = &mut self.keyless;
+        let Keyless { earlier, fallback, .. } = &mut self.keyless;
         if let Some(listing) = listing {
-            earlier.check(&self.context, (vault, relief.as_ref()), listing, round).await;
+            earlier.check(&self.context, (vault, fallback.as_ref()), listing, backup).await;
         }
     }
 
-    /// Adds missing wraps in the vault and the relief chain of this process; gives an alarm for
+    /// Adds missing wraps in the vault and the fallback chain of this process; gives an alarm for
     /// each in which wraps are still missing.
     pub(super) async fn rewrap_open_vaults(&mut self, vault: &mut Vault) -> Vec<Alarm> {
         let (mut alarms, mut missing, mut away) = (Vec::new(), 0, false);
-        for vault in [vault].into_iter().chain(&mut self.keyless.relief) {
+        for vault in [vault].into_iter().chain(&mut self.keyless.fallback) {
             if vault.recovery_only_seeds() == 0 {
                 continue;
             }
@@ -130,7 +130,7 @@ impl Worker {
                 alarms.push(Alarm::new(Kind::RecoveryKeyOnly, text));
             }
         }
-        if missing == 0 && self.keyless.relief.take().is_some() {
+        if missing == 0 && self.keyless.fallback.take().is_some() {
             tracing::info!("The configured keys now open the fallback chain.");
         }
         let metrics = &self.context.metrics;
@@ -141,49 +141,54 @@ impl Worker {
         alarms
     }
 
-    /// Runs a round while the key service is away, so that the cluster's own chain cannot be
+    /// Runs a backup while the KMS is away, so that the cluster's own chain cannot be
     /// opened or written.
-    pub(super) async fn round_without_key_service(
+    pub(super) async fn backup_without_kms(
         &mut self,
         away: &str,
         now_ms: i64,
-    ) -> Result<RoundReport, RoundError> {
+    ) -> Result<BackupReport, BackupError> {
         self.context.shared.note_kms(true);
         if self.context.config.vault.recovery_recipient.is_some() {
-            return self.round_into_relief_chain(away, now_ms).await;
+            return self.backup_into_fallback_chain(away, now_ms).await;
         }
         if self.once {
-            return Err(RoundError::NothingStored { away: away.to_owned() });
+            return Err(BackupError::NothingStored { away: away.to_owned() });
         }
         let waiting = self.keep_in_spool(now_ms).await?;
-        Err(RoundError::Waiting { away: away.to_owned(), waiting })
+        Err(BackupError::Waiting { away: away.to_owned(), waiting })
     }
 
-    /// Runs a round into the relief chain; begins one if this process has none yet.
-    async fn round_into_relief_chain(
+    /// Runs a backup into the fallback chain; begins one if this process has none yet.
+    async fn backup_into_fallback_chain(
         &mut self,
         away: &str,
         now_ms: i64,
-    ) -> Result<RoundReport, RoundError> {
+    ) -> Result<BackupReport, BackupError> {
         let context = self.context.clone();
-        let begins = self.keyless.relief.is_none();
+        let begins = self.keyless.fallback.is_none();
         if begins {
-            self.begin_relief(away, now_ms).await?;
+            self.begin_fallback(away, now_ms).await?;
         }
-        let Keyless { relief, waiting, earlier, .. } = &mut self.keyless;
-        let relief = relief.as_mut().expect("the fallback chain was begun above");
-        let round =
-            Round::new(&context, &self.link, &self.checksums, state_for_relief(&context), now_ms);
+        let Keyless { fallback, waiting, earlier, .. } = &mut self.keyless;
+        let fallback = fallback.as_mut().expect("the fallback chain was begun above");
+        let backup = Backup::new(
+            &context,
+            &self.link,
+            &self.checksums,
+            state_for_fallback(&context),
+            now_ms,
+        );
         let mut report = match waiting.as_ref() {
-            Some(waiting) if begins => round.run_with(relief, waiting).await?,
-            waiting => run_or_store_waiting(&round, relief, waiting).await?,
+            Some(waiting) if begins => backup.run_with(fallback, waiting).await?,
+            waiting => run_or_store_waiting(&backup, fallback, waiting).await?,
         };
         *waiting = None;
         context.metrics.waiting.set(0.0);
-        let missing = relief.recovery_only_seeds();
+        let missing = fallback.recovery_only_seeds();
         context.metrics.recovery_only.set(i64::try_from(missing).unwrap_or(i64::MAX));
         if missing > 0 {
-            let (number, cluster) = (report.entry.number, relief.access().cluster());
+            let (number, cluster) = (report.entry.number, fallback.access().cluster());
             let text = format!(
                 "the KMS is unreachable ({away}): snapshot {number} lies in the fallback chain \
                  {cluster}, which only the recovery key opens until the KMS is back"
@@ -194,37 +199,37 @@ impl Worker {
         Ok(report)
     }
 
-    /// Takes a stream and then begins a relief chain for it, unless another one was begun a short
+    /// Takes a stream and then begins a fallback chain for it, unless another one was begun a short
     /// time ago.
-    async fn begin_relief(&mut self, away: &str, now_ms: i64) -> Result<(), RoundError> {
-        if let Some(wait) = self.relief_waits(now_ms).await? {
+    async fn begin_fallback(&mut self, away: &str, now_ms: i64) -> Result<(), BackupError> {
+        if let Some(wait) = self.fallback_waits(now_ms).await? {
             let waiting = match self.once {
                 true => "Nothing was stored or kept in the spool: run this again then".to_owned(),
                 false => self.keep_in_spool(now_ms).await?,
             };
-            let (away, relief) = (away.to_owned(), wait.why);
-            return Err(RoundError::ReliefWaits { away, relief, waiting });
+            let (away, fallback) = (away.to_owned(), wait.why);
+            return Err(BackupError::FallbackWaits { away, fallback, waiting });
         }
         // Without a stream the chain would stay empty.
         self.keep_in_spool(now_ms).await?;
 
         let (config, env) = (&self.context.config, &self.context.env);
         let begun =
-            vaults::begin_relief(config, env, self.context.vault.witness().as_ref()).await?;
+            vaults::begin_fallback(config, env, self.context.vault.witness().as_ref()).await?;
         let cluster = begun.access().cluster();
         tracing::warn!(
             %cluster,
             away,
             "The KMS is unreachable; began a fallback chain that only the recovery key opens."
         );
-        self.keyless.relief = Some(begun);
+        self.keyless.fallback = Some(begun);
         self.keyless.earlier.has_unmarked = true;
         Ok(())
     }
 
     /// Makes sure that a stream of the current schedule interval waits in the spool. Gives a text
     /// that says which one, where, and for how long.
-    async fn keep_in_spool(&mut self, now_ms: i64) -> Result<String, RoundError> {
+    async fn keep_in_spool(&mut self, now_ms: i64) -> Result<String, BackupError> {
         let context = self.context.clone();
         let rounds = context.rounds();
         let next = |waiting: &MemberSnapshot| {
@@ -233,14 +238,14 @@ impl Worker {
         };
         let replaced_at = self.keyless.waiting.as_ref().and_then(next);
         if replaced_at.is_none_or(|next| next.as_millisecond() <= now_ms) {
-            let round = Round::new(
+            let backup = Backup::new(
                 &context,
                 &self.link,
                 &self.checksums,
-                state_for_relief(&context),
+                state_for_fallback(&context),
                 now_ms,
             );
-            match (round.take().await, &self.keyless.waiting) {
+            match (backup.take().await, &self.keyless.waiting) {
                 (Ok(taken), _) => self.keyless.waiting = Some(taken),
                 (Err(error), None) => return Err(error),
                 (Err(error), Some(_)) => {
@@ -267,8 +272,8 @@ impl Worker {
     }
 }
 
-/// What the state says about the cluster's own chain does not hold for a relief chain.
-fn state_for_relief(context: &Context) -> AgentState {
+/// What the state says about the cluster's own chain does not hold for a fallback chain.
+fn state_for_fallback(context: &Context) -> AgentState {
     let failed_members = context.shared.lock().state.failed_members.clone();
     AgentState { failed_members, ..AgentState::default() }
 }

@@ -4,14 +4,14 @@ use super::{JobResult, Worker};
 use crate::daemon::cycle::{Ending, Job};
 use crate::log::Role;
 use crate::report::problems::Kind;
-use crate::snapshot::{RoundError, chain_kind};
+use crate::snapshot::{BackupError, chain_kind};
 use crate::vaults::packing;
 use holdfast_policies::duration::millis;
 use holdfast_vault::Vault;
 use holdfast_vault::log::PackOptions;
 
 impl Worker {
-    /// Whether this agent packs after a round that has `stored` a snapshot or not.
+    /// Whether this agent packs after a backup that has `stored` a snapshot or not.
     pub(crate) fn packs_after(&self, stored: bool) -> bool {
         let has_log =
             |head: &holdfast_vault::proto::Commit| head.packs_log && head.revision_log.is_some();
@@ -24,7 +24,7 @@ impl Worker {
         let context = self.context.clone();
         let wait_ms = millis(context.config.timings.pack_after);
         let options = PackOptions { wait_ms, ..packing::options(Some(&context.config.vault)) };
-        let pack = async |vault: &mut Vault| Ok::<_, RoundError>(vault.pack(&options).await?);
+        let pack = async |vault: &mut Vault| Ok::<_, BackupError>(vault.pack(&options).await?);
         let packed = context.vault.lend(pack).await;
         let error = packed.as_ref().err().map(ToString::to_string);
         match packed {
@@ -40,7 +40,7 @@ impl Worker {
             }
             Err(error) => {
                 let kind = match &error {
-                    RoundError::Chain(error) => chain_kind(error),
+                    BackupError::Chain(error) => chain_kind(error),
                     error => error.kind(),
                 };
                 context.metrics.failed("pack", kind);

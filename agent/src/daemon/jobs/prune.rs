@@ -8,7 +8,7 @@
 use super::{JobResult, Worker};
 use crate::context::{Context, Tenure};
 use crate::daemon::cycle::{Ending, Job};
-use crate::snapshot::{RoundError, chain_kind};
+use crate::snapshot::{BackupError, chain_kind};
 use crate::stores::findings;
 use crate::vaults::manual_prune::UNUSABLE_POLICY;
 use holdfast_policies::prune::Grace;
@@ -86,7 +86,7 @@ impl Worker {
                 }
                 Some(reason) => ("clocks", format!("nothing was deleted: {reason}")),
             },
-            Err(RoundError::Chain(error)) => (chain_kind(&error), error.to_string()),
+            Err(BackupError::Chain(error)) => (chain_kind(&error), error.to_string()),
             Err(error) => (error.kind(), error.to_string()),
         };
         metrics.failed("prune", kind);

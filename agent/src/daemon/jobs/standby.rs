@@ -16,7 +16,7 @@ use holdfast_vault::proto::Report;
 use jiff::Timestamp;
 
 impl Worker {
-    /// Whether another agent prunes after each round. A prune begins by writing the hint, and one
+    /// Whether another agent prunes after each backup. A prune begins by writing the hint, and one
     /// that fails is among its agent's warnings.
     pub(super) async fn is_pruned_elsewhere(&self) -> bool {
         let has_doubt = {

@@ -1,7 +1,7 @@
 //! Remembers which commits have not been read back and verified, also after failures, restarts and
 //! kills.
 //!
-//! The first unverified commit is in the state file before a round stores anything. It is cleared
+//! The first unverified commit is in the state file before a backup stores anything. It is cleared
 //! only when everything since that commit was read back and matches what was sent, or was searched
 //! and recorded as damaged.
 
@@ -10,14 +10,14 @@ use crate::report::state::AgentState;
 use holdfast_vault::Vault;
 
 impl Worker {
-    /// Marks what this round will store as unverified. Gives the state before that.
+    /// Marks what this backup will store as unverified. Gives the state before that.
     pub(super) fn mark_unverified(&self, vault: &Vault) -> AgentState {
         let next = vault.head().number.saturating_add(1);
         let mut current = self.context.shared.lock();
         let earlier = current.state.clone();
         current.state.unverified_from.get_or_insert(next);
         if let Err(error) = current.save(&self.context.config.state_directory) {
-            // The round continues: a snapshot is worth more than this note.
+            // The backup continues: a snapshot is worth more than this note.
             tracing::error!(
                 %error,
                 "Cannot write the state file: after a restart, unverified snapshots would not be \

@@ -6,8 +6,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
-fn round(vault: &str) -> Request {
-    Request::Round {
+fn backup(vault: &str) -> Request {
+    Request::Backup {
         vault: vault.to_owned(),
         take_over: false,
         is_for_reclaim: false,
@@ -15,14 +15,14 @@ fn round(vault: &str) -> Request {
     }
 }
 
-/// An agent that refuses every round with the vault's name.
+/// An agent that refuses every backup with the vault's name.
 fn answering(directory: &Path) -> tokio::task::JoinHandle<()> {
     let (sender, mut requests) = mpsc::channel::<PendingRequest>(1);
     tokio::spawn(serve(Listener::bind(directory).unwrap(), sender));
     tokio::spawn(async move {
         while let Some(asked) = requests.recv().await {
             let answer = match asked.request {
-                Request::Round { vault, .. } => Answer::Refused(vault),
+                Request::Backup { vault, .. } => Answer::Refused(vault),
                 Request::Drilled | Request::Reload { .. } | Request::Check(_) => Answer::Noted,
             };
             let _ = asked.answer.send(answer);
@@ -36,10 +36,10 @@ async fn a_state_directory_path_of_any_length_works() {
     for name in ["s".to_owned(), "long/".repeat(60)] {
         let directory = folder.path().join(name);
         std::fs::create_dir_all(&directory).unwrap();
-        let error = ask(&directory, &round("x")).await.unwrap_err();
+        let error = ask(&directory, &backup("x")).await.unwrap_err();
         assert!(matches!(error, AskError::NoAgent(_)), "{error}");
         answering(&directory);
-        let answer = ask(&directory, &round("s3://a/b")).await.unwrap();
+        let answer = ask(&directory, &backup("s3://a/b")).await.unwrap();
         assert_eq!(answer, Answer::Refused("s3://a/b".to_owned()));
         let socket = std::fs::metadata(directory.join(SOCKET)).unwrap();
         assert_eq!(socket.permissions().mode() & 0o777, 0o600);
@@ -51,7 +51,7 @@ async fn an_old_socket_is_replaced_and_another_file_is_kept() {
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join(SOCKET);
     drop(std::os::unix::net::UnixListener::bind(&socket).unwrap());
-    assert!(matches!(ask(folder.path(), &round("x")).await, Err(AskError::NoAgent(_))));
+    assert!(matches!(ask(folder.path(), &backup("x")).await, Err(AskError::NoAgent(_))));
     let listener = Listener::bind(folder.path()).unwrap();
     drop(listener);
     assert!(!socket.exists(), "the socket is removed with its agent");

@@ -135,7 +135,7 @@ fn severity(message: &Message, alert: &Alert<'_>) -> &'static str {
     }
 }
 
-/// The cluster is no label, because its id is unknown before the first round.
+/// The cluster is no label, because its id is unknown before the first backup.
 fn for_alertmanager(message: &Message, alert: &Alert<'_>, now: Timestamp) -> Value {
     let (name, lasts) = match (message.event, &alert.text) {
         (Event::Test, _) => ("HoldfastTest", TEST_LASTS),

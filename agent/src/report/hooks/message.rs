@@ -15,9 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct HookStatus {
     /// The kinds of the current problems, each once; empty if there is none.
     pub kinds: Vec<String>,
-    /// Whether any round was ever completed. Without one, "no problem" does not mean that the
+    /// Whether any backup was ever completed. Without one, "no problem" does not mean that the
     /// cluster is protected.
-    pub has_completed_round: bool,
+    pub has_completed_backup: bool,
     problems: Vec<String>,
     by_kind: BTreeMap<String, String>,
     cluster: String,
@@ -70,7 +70,7 @@ pub struct Message {
     pub state: &'static str,
     /// A summary in one line.
     pub text: String,
-    /// The cluster's id in the vault, or its configured name; empty before the first round.
+    /// The cluster's id in the vault, or its configured name; empty before the first backup.
     pub cluster: String,
     /// Its name, if it has one.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -138,7 +138,7 @@ impl HookStatus {
         HookStatus {
             kinds,
             by_kind,
-            has_completed_round: state.last_round_ms > 0,
+            has_completed_backup: state.last_backup_ms > 0,
             problems: problems.into_iter().map(|problem| problem.text).collect(),
             cluster_name: state.cluster_name.clone(),
             cluster: cluster.or_else(|| config.vault.cluster_id.clone()).unwrap_or_default(),
@@ -172,7 +172,7 @@ impl HookStatus {
         }
         let (kinds, care) = (by_kind.keys().cloned().collect(), Some(all.join(". Also: ")));
         let finders = by_kind.keys().map(|kind| (kind.clone(), BTreeSet::from([0]))).collect();
-        HookStatus { kinds, by_kind, care, finders, has_completed_round: true, ..self.clone() }
+        HookStatus { kinds, by_kind, care, finders, has_completed_backup: true, ..self.clone() }
     }
 
     /// Without the kinds that other agents tell this receiver of. What this agent has `notified` it
@@ -186,14 +186,14 @@ impl HookStatus {
         own.kinds.retain(is_own);
         own.by_kind.retain(|kind, _| is_own(kind));
         // A problem that is left to others is no recovery.
-        own.has_completed_round &= !own.kinds.is_empty() || self.kinds.is_empty();
+        own.has_completed_backup &= !own.kinds.is_empty() || self.kinds.is_empty();
         own
     }
 
     /// The state as an event; `None`: it is not known yet whether the cluster is protected.
     pub(super) fn state(&self) -> Option<Event> {
         if self.kinds.is_empty() {
-            self.has_completed_round.then_some(Event::Recovery)
+            self.has_completed_backup.then_some(Event::Recovery)
         } else {
             Some(Event::Failure)
         }
@@ -205,7 +205,7 @@ pub(super) fn event(notified: &[String], status: &HookStatus) -> Option<Event> {
     if status.kinds.iter().any(|kind| !notified.contains(kind)) {
         return Some(Event::Failure);
     }
-    let has_recovered = status.kinds.is_empty() && status.has_completed_round;
+    let has_recovered = status.kinds.is_empty() && status.has_completed_backup;
     (has_recovered && !notified.is_empty()).then_some(Event::Recovery)
 }
 
@@ -274,9 +274,9 @@ fn moment(time: Timestamp) -> String {
 mod tests {
     use super::*;
 
-    fn status(kinds: &[&str], has_completed_round: bool) -> HookStatus {
+    fn status(kinds: &[&str], has_completed_backup: bool) -> HookStatus {
         let kinds = kinds.iter().map(|kind| (*kind).to_owned()).collect();
-        HookStatus { kinds, has_completed_round, ..HookStatus::default() }
+        HookStatus { kinds, has_completed_backup, ..HookStatus::default() }
     }
 
     #[test]
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_before_the_first_round_is_no_recovery() {
+    fn a_restart_before_the_first_backup_is_no_recovery() {
         assert_eq!(event(&["rounds".to_owned()], &status(&[], false)), None);
     }
 }

@@ -14,7 +14,7 @@ metrics! {
     pub(crate) struct ProblemMetrics {
         problems: IntGaugeVec = "problems" ["kind"] "Problems that make /healthz fail, by kind";
         store_reachable: Count = "store_reachable" [] "1: the store answered the last request";
-        key_service: Count = "key_service_reachable" [] "1: the KMS answered the last request";
+        kms_reachable: Count = "key_service_reachable" [] "1: the KMS answered the last request";
         shortfalls: IntGaugeVec = "shortfalls" ["kind"]
             "Ways in which the backups fall short of the configuration: window, replica or \
             log_writer";
@@ -31,7 +31,7 @@ impl ProblemMetrics {
         let (problems, has_opened) = (&current.state.problems, current.state.witness.is_some());
         for (metric, kind) in [
             (&self.store_reachable, Kind::StoreUnreachable),
-            (&self.key_service, Kind::KmsUnreachable),
+            (&self.kms_reachable, Kind::KmsUnreachable),
         ] {
             if has_opened || problems.has(kind) {
                 metric.set((!problems.has(kind)).into());

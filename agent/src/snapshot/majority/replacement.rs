@@ -6,7 +6,7 @@ use crate::etcd::continuity::HistoryEnd;
 use crate::etcd::failures::{self, FailedMember};
 use crate::etcd::member::Choice;
 use crate::etcd::vote::Dissent;
-use crate::snapshot::{MemberSnapshot, Round, RoundError};
+use crate::snapshot::{Backup, BackupError, MemberSnapshot};
 use holdfast_vault::Vault;
 use holdfast_vault::format::hex;
 use holdfast_vault::log::Log;
@@ -33,13 +33,13 @@ impl Agreement {
     }
 }
 
-impl Round<'_> {
+impl Backup<'_> {
     /// Has the members compare their hashes, unless they have. Fails if `source` is outvoted.
     pub(in crate::snapshot) async fn vote_on(
         &self,
         source: &Choice,
-    ) -> Result<Members, RoundError> {
-        // Members may have started since the round began.
+    ) -> Result<Members, BackupError> {
+        // Members may have started since the backup began.
         self.agreement.borrow_mut().take_if(|known| !known.voters.failures.is_empty());
         let mut agreement = self.agreement().await?;
         if agreement.majority.is_none() && agreement.voters.reached.len() > 1 {
@@ -54,7 +54,7 @@ impl Round<'_> {
         &self,
         vault: &Vault,
         taken: &MemberSnapshot,
-    ) -> Result<bool, RoundError> {
+    ) -> Result<bool, BackupError> {
         // The log is read first, because another agent may still add to it.
         let logged = HistoryEnd::of(vault, &Log::list_ends(vault.chain()).await?).await?.0.revision;
         let stored = vault.chain().catalogue().latest().map_or(0, |latest| latest.revision);
@@ -66,7 +66,7 @@ impl Round<'_> {
     pub(in crate::snapshot) async fn doubt_majority(
         &self,
         silent: &[u64],
-    ) -> Result<(), RoundError> {
+    ) -> Result<(), BackupError> {
         let Agreement { voters, ballots, majority, .. } = &*self.agreement().await?;
         {
             let known = &mut self.context.shared.lock().state.failed_members;
@@ -79,12 +79,12 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// Once another agent has begun a lineage, silent voters are no reason for a doubt any more.
+    /// Once another agent has begun a timeline, silent voters are no reason for a doubt any more.
     pub(in crate::snapshot) fn forget_settled_refusal(&self, vault: &Vault) {
-        let lineage = hex(&vault.head().lineage.clone().unwrap_or_default().lineage_id);
+        let timeline = hex(&vault.head().timeline.clone().unwrap_or_default().timeline_id);
         let state = &mut self.context.shared.lock().state;
-        if vault.relief_of().is_none()
-            && state.unrelated.as_ref().is_some_and(|refused| refused.lineage != lineage)
+        if vault.fallback_of().is_none()
+            && state.unrelated.as_ref().is_some_and(|refused| refused.timeline != timeline)
         {
             failures::forget_silent(&mut state.failed_members);
         }

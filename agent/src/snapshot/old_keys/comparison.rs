@@ -100,14 +100,14 @@ impl KeyComparison {
         }
     }
 
-    /// A record that the snapshot lacks, or has with other content, is left to the round, which can
-    /// tell corruption from a rollback. A key with a lease is expected to vanish.
+    /// A record that the snapshot lacks, or has with other content, is left to the backup, which
+    /// can tell corruption from a rollback. A key with a lease is expected to vanish.
     pub(super) fn result(&self) -> OldKeys {
         let (keys, end) = (|| self.keys.iter().flat_map(HashMap::values), self.end);
         let present = || keys().filter(|(own, _)| own.created > 0);
         let differing = present().filter(|(own, stored)| {
-            let is_for_round = (stored.revision..=self.snapshot).contains(&own.revision);
-            !is_for_round && !own.continues(stored, end)
+            let is_for_backup = (stored.revision..=self.snapshot).contains(&own.revision);
+            !is_for_backup && !own.continues(stored, end)
         });
         if let differing @ 1.. = differing.count() + self.unknown {
             let records = count(differing, "record");
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_value_in_the_snapshot_is_left_to_the_round() {
+    fn a_changed_value_in_the_snapshot_is_left_to_the_backup() {
         assert!(!differs(&[(1, Some(0))], 1, &[(1, Some(1)), (2, Some(0))]));
     }
 }

@@ -132,7 +132,7 @@ impl Batch {
         });
     }
 
-    /// Sends the batch and starts a new one. If the receiver is gone, the round was stopped.
+    /// Sends the batch and starts a new one. If the receiver is gone, the backup was stopped.
     fn send(&mut self, channels: &BatchChannels) -> Result<(), ReaderError> {
         if self.records.is_empty() {
             return Ok(());

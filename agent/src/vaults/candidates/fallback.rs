@@ -7,7 +7,7 @@ use holdfast_policies::choice::{Candidate, Holder, Quality};
 use holdfast_restore::candidates::{DefaultState, find_default_state};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
-use holdfast_vault::relief::superseded::{CHAINS_AT_ONCE, MarkedRelief, are_superseded};
+use holdfast_vault::fallback::superseded::{CHAINS_AT_ONCE, MarkedFallback, are_superseded};
 use tokio::time::Instant;
 
 /// What a fallback chain holds.
@@ -21,7 +21,7 @@ pub(crate) enum ChainContent {
 impl ChainContent {
     /// `opened` is the fallback chain, or why it does not open.
     #[holdfast_vault::boxed(?Send)]
-    pub(crate) async fn of(chain: &MarkedRelief, opened: Result<&Vault, String>) -> ChainContent {
+    pub(crate) async fn of(chain: &MarkedFallback, opened: Result<&Vault, String>) -> ChainContent {
         let is_empty = |vault: &&Vault| vault.chain().catalogue().latest().is_none();
         // The first commit has no snapshot, and neither has that of a rewrap.
         let lists_none = chain.newest_commit <= 1 || opened.as_ref().is_ok_and(is_empty);
@@ -42,7 +42,7 @@ impl ChainContent {
 /// A fallback chain in one of the stores.
 pub(super) struct ListedChain<'a> {
     pub(super) store: &'a StoreContent<'a>,
-    pub(super) chain: MarkedRelief,
+    pub(super) chain: MarkedFallback,
 }
 
 /// Removes the chains that this `snapshot` of the cluster's `own` chain supersedes, with their
@@ -73,8 +73,9 @@ impl Fallbacks {
         found.buffered(CHAINS_AT_ONCE).collect().await
     }
 
-    async fn candidate(&self, store: &StoreContent<'_>, chain: &MarkedRelief) -> Candidate {
-        let (id, advice) = (chain.relief.cluster.to_string(), store.advice(chain.relief.cluster));
+    async fn candidate(&self, store: &StoreContent<'_>, chain: &MarkedFallback) -> Candidate {
+        let (id, advice) =
+            (chain.fallback.cluster.to_string(), store.advice(chain.fallback.cluster));
         let read = by_deadline(self.deadline, read(store.place, chain)).await;
         let state = match read.unwrap_or_else(|error| ChainContent::Unreadable(error.to_string())) {
             ChainContent::State(state) => state,
@@ -103,8 +104,8 @@ impl Fallbacks {
 }
 
 #[holdfast_vault::boxed(?Send)]
-async fn read(place: &VaultPlace, chain: &MarkedRelief) -> Result<ChainContent, Failure> {
-    let opened = open_in(place, chain.relief.cluster).await;
+async fn read(place: &VaultPlace, chain: &MarkedFallback) -> Result<ChainContent, Failure> {
+    let opened = open_in(place, chain.fallback.cluster).await;
     let opened = opened.as_ref().map_err(|_| "it may need the recovery key".to_owned());
     Ok(ChainContent::of(chain, opened).await)
 }

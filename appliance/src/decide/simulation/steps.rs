@@ -220,8 +220,8 @@ impl World {
             Step::CompareWith(name) => self.compare_with(index, &name),
             Step::Stop => self.stop(index),
             Step::Retire(_) => state.record = state.retired(None),
-            Step::Promise(lineage) => {
-                state.record = state.retired(Some(Promise { lineage, nonce, order: None }));
+            Step::Promise(timeline) => {
+                state.record = state.retired(Some(Promise { timeline, nonce, order: None }));
             }
             Step::Remove(id) => {
                 self.change_members(index, None, |members| {
@@ -298,7 +298,7 @@ impl World {
             }
             stored_users.judge(&own_users, state.record.unchecked, vault.revision, data);
         }
-        state.compared_with = Some((vault.lineage.clone(), vault.revision));
+        state.compared_with = Some((vault.timeline.clone(), vault.revision));
         if state.data().is_some_and(|data| data.is_hidden) {
             self.count("asked about users");
         }
@@ -425,7 +425,7 @@ impl World {
     }
 
     fn seed(&mut self, index: usize, seeding: &Seeding) -> Result<Progress, String> {
-        if seeding.vault != (self.vault.lineage.clone(), self.vault.revision)
+        if seeding.vault != (self.vault.timeline.clone(), self.vault.revision)
             && self.flaw != Some(Flaw::NoClaim)
         {
             self.count("lost the race for the claim");
@@ -472,7 +472,7 @@ impl World {
         self.lost_ids.extend(seeding.has_lost_members.then_some(old));
         (self.stored, self.stored_users, self.epochs) = Default::default();
         self.vault = VaultState {
-            lineage: cluster_id.to_string(),
+            timeline: cluster_id.to_string(),
             has_data: true,
             cluster_id,
             revision,

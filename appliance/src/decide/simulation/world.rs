@@ -326,7 +326,7 @@ impl World {
         }
         let number = self.new_id();
         let order = Some(Order { number, source, lost, accepts_partial: false });
-        let promise = Promise { lineage: self.vault.lineage.clone(), nonce: number, order };
+        let promise = Promise { timeline: self.vault.timeline.clone(), nonce: number, order };
         let node = &mut self.nodes[index];
         (node.state.record, node.progress, node.is_asking) =
             (node.state.retired(Some(promise)), Progress::Idle, false);

@@ -42,13 +42,16 @@ impl State {
     }
 
     /// `None`: the vault has no snapshot of that history.
-    pub(super) fn in_lineage(
+    pub(super) fn in_timeline(
         request: &Request<'_>,
-        lineage: &[u8],
+        timeline: &[u8],
         revision: i64,
     ) -> Option<State> {
         let mut snapshots = request.chain().catalogue().entries();
-        Some(State { snapshot: snapshots.rfind(|own| own.lineage_id == lineage)?.number, revision })
+        Some(State {
+            snapshot: snapshots.rfind(|own| own.timeline_id == timeline)?.number,
+            revision,
+        })
     }
 
     /// Its name in links.
@@ -134,9 +137,9 @@ pub(super) fn printing(
     let words = |words: &[&str]| Vec::from_iter(words.iter().map(|word| (*word).to_owned()));
     // `kube diff` takes a revision to be of the newest history.
     let catalogue = request.chain().catalogue();
-    let lineage = |entry: Option<&CatalogueEntry>| entry.map(|entry| entry.lineage_id.clone());
+    let timeline = |entry: Option<&CatalogueEntry>| entry.map(|entry| entry.timeline_id.clone());
     let is_newest =
-        |state: State| lineage(catalogue.get(state.snapshot)) == lineage(catalogue.latest());
+        |state: State| timeline(catalogue.get(state.snapshot)) == timeline(catalogue.latest());
     match (place.as_ref().map(|place| naming(&[place])), sides) {
         (Some(name), [Some(old), Some(new)]) if is_newest(old) && is_newest(new) => {
             let moments = Vec::from([old, new].map(|state| format!("@{}", state.revision)));

@@ -34,7 +34,7 @@ pub(super) struct Detail {
     printing: Vec<Command>,
     history: History,
     /// The history of the cluster's newest state.
-    lineage: Vec<u8>,
+    timeline: Vec<u8>,
     /// What the history may lack.
     gaps: Vec<String>,
 }
@@ -108,10 +108,10 @@ impl Detail {
             }),
             printing: printing(request, key, sides),
             history,
-            lineage: chain
+            timeline: chain
                 .catalogue()
                 .latest()
-                .map(|last| last.lineage_id.to_vec())
+                .map(|last| last.timeline_id.to_vec())
                 .unwrap_or_default(),
             gaps,
         })
@@ -130,8 +130,8 @@ impl Detail {
 impl Shown {
     /// The first of `changes`, which are newest first.
     fn of_change(request: &Request<'_>, changes: &[Change], diff: Masked) -> Shown {
-        let Change { revision, lineage, before, after, .. } = &changes[0];
-        let state = |revision: Option<i64>| State::in_lineage(request, lineage, revision?);
+        let Change { revision, timeline, before, after, .. } = &changes[0];
+        let state = |revision: Option<i64>| State::in_timeline(request, timeline, revision?);
         Shown {
             caption: format!("The change of revision {revision}"),
             value: Some(diff),
@@ -183,7 +183,7 @@ impl Shown {
             (Some(value), None, _) => (format!("At {moment}"), Some(value)),
             (None, _, Some(last)) => {
                 let is_later = last.revision > at.revision;
-                sides[1] = State::in_lineage(request, &last.lineage, last.state);
+                sides[1] = State::in_timeline(request, &last.timeline, last.state);
                 // No write shows its deletion.
                 if let Some(before) = sides[1].filter(|_| !is_later && !is_gone) {
                     let name = "its deletion".to_owned();
@@ -210,10 +210,10 @@ impl Shown {
 /// The first of `changes`, which are newest first. The deletion of an object can take several.
 fn event_of(request: &Request<'_>, changes: &[Change], name: &str) -> Option<Event> {
     let last = changes.first().filter(|last| !last.has_lease)?;
-    let ends = |change: &&Change| change.is_of_deletion && change.lineage == last.lineage;
+    let ends = |change: &&Change| change.is_of_deletion && change.timeline == last.timeline;
     let first = changes.iter().take_while(ends).last().unwrap_or(last);
     Some(Event {
-        before: State::in_lineage(request, &last.lineage, first.before?)?,
+        before: State::in_timeline(request, &last.timeline, first.before?)?,
         through: Some(last.after),
         extent: match last.kind {
             _ if last.is_of_deletion => Extent::Deleted,

@@ -71,7 +71,7 @@ struct Entry {
 struct Series {
     /// That of its last write.
     id: String,
-    lineage: Vec<u8>,
+    timeline: Vec<u8>,
     first: Mark,
     last: Mark,
     /// The number of keys for each of the [`VERBS`].
@@ -214,7 +214,7 @@ impl Grouping<'_> {
     }
 
     fn mark(&self, write: &KeyChange) -> Mark {
-        Mark::new(self.past.history_of(&write.lineage), write.entry.mod_revision, write.time_ms)
+        Mark::new(self.past.history_of(&write.timeline), write.entry.mod_revision, write.time_ms)
     }
 
     fn add(&mut self, write: KeyChange) {
@@ -226,7 +226,7 @@ impl Grouping<'_> {
 
     fn end_revision(&mut self) {
         let writes = std::mem::take(&mut self.pending);
-        let Some(one @ KeyChange { lineage, .. }) = writes.first() else { return };
+        let Some(one @ KeyChange { timeline, .. }) = writes.first() else { return };
         let (id, mark) = (change_id(one), self.mark(one));
         let joins = self.changes.last().is_some_and(|later| {
             self.past.breaks.stretch(later.first) == self.past.breaks.stretch(mark)
@@ -236,10 +236,10 @@ impl Grouping<'_> {
                 && !writes.iter().any(|write| self.keys.contains(&write.entry.key))
         });
         if !joins {
-            let (id, lineage, named) = (id.clone(), lineage.clone(), Vec::new());
+            let (id, timeline, named) = (id.clone(), timeline.clone(), Vec::new());
             self.changes.push(Series {
                 id,
-                lineage,
+                timeline,
                 first: mark,
                 last: mark,
                 counts: [0; 3],
@@ -295,7 +295,7 @@ impl Series {
 
     fn event(&self, request: &Request<'_>) -> Option<Event> {
         Some(Event {
-            before: State::in_lineage(request, &self.lineage, self.first.revision - 1)?,
+            before: State::in_timeline(request, &self.timeline, self.first.revision - 1)?,
             through: Some(self.last.revision),
             extent: match self.counts {
                 counts if counts[DELETED] == self.count() => Extent::Deleted,

@@ -121,12 +121,12 @@ fn events(chain: &Chain, found: &Restorable) -> Vec<Event> {
             add(span.end().time_ms, ('▲', "amber"), title, reason.clone());
         }
     }
-    for lineage in head.earlier_lineages.iter().chain(&head.lineage) {
-        let first = catalogue.entries().find(|entry| entry.lineage_id == lineage.lineage_id);
-        if let Some(first) = first.filter(|_| !lineage.parent_id.is_empty()) {
+    for timeline in head.earlier_timelines.iter().chain(&head.timeline) {
+        let first = catalogue.entries().find(|entry| entry.timeline_id == timeline.timeline_id);
+        if let Some(first) = first.filter(|_| !timeline.parent_id.is_empty()) {
             let title =
                 format!("Recovered or replaced: another timeline from snapshot {}", first.number);
-            add(first.moment_ms(), ('↺', "blue"), title, lineage.reason.clone());
+            add(first.moment_ms(), ('↺', "blue"), title, timeline.reason.clone());
         }
     }
     for entry in catalogue.entries() {

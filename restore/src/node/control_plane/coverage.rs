@@ -114,7 +114,7 @@ pub fn keys_of(node: &NodeFiles) -> Vec<Key> {
 /// leaves in `wanted` what none of them fits.
 ///
 /// # Errors
-/// The store or the key service is away.
+/// The store or the KMS is away.
 pub(crate) async fn find_keys<T>(
     chain: &Chain,
     wanted: &mut Vec<T>,

@@ -147,16 +147,16 @@ impl Comparison {
         comparison
     }
 
-    /// Whether both snapshots belong to one lineage.
-    fn same_lineage(&self) -> bool {
-        let lineage = |side: usize| &self.sides[side].view.entry().lineage_id;
-        lineage(0) == lineage(1)
+    /// Whether both snapshots belong to one timeline.
+    fn same_timeline(&self) -> bool {
+        let timeline = |side: usize| &self.sides[side].view.entry().timeline_id;
+        timeline(0) == timeline(1)
     }
 
     /// Removes the records that both snapshots have in different segments, because they were
-    /// copied, and returns them. Within one lineage a revision is written only once.
+    /// copied, and returns them. Within one timeline a revision is written only once.
     fn take_moved(&mut self) -> Vec<LocatedRecord> {
-        if !self.same_lineage() {
+        if !self.same_timeline() {
             return Vec::new();
         }
         let identity = |one: &LocatedRecord| {
@@ -245,7 +245,7 @@ impl Comparison {
         let first = changed.own[1 - older].first()?;
         let revision = self.sides[older].revision();
         let is_update = !first.tombstone && first.create_revision <= revision;
-        (self.same_lineage() && first.rev.0 > revision && is_update).then_some(true)
+        (self.same_timeline() && first.rev.0 > revision && is_update).then_some(true)
     }
 
     fn compare_key(

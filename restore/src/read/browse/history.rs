@@ -50,7 +50,7 @@ pub struct KeyChange {
     /// The key's lease, as the log knows it.
     pub lease: Option<LogLease>,
     /// The history that it belongs to.
-    pub lineage: Vec<u8>,
+    pub timeline: Vec<u8>,
 }
 
 /// Revisions whose changes may be missing.
@@ -113,7 +113,7 @@ impl Wanted {
     fn change(
         &self,
         record: &Record<'_>,
-        lineage: &[u8],
+        timeline: &[u8],
         served_ms: (i64, i64),
     ) -> Option<KeyChange> {
         let content =
@@ -135,7 +135,7 @@ impl Wanted {
             time_ms: None,
             served_ms,
             lease: None,
-            lineage: lineage.to_vec(),
+            timeline: timeline.to_vec(),
         })
     }
 }
@@ -143,7 +143,7 @@ impl Wanted {
 impl KeyChange {
     /// Whether it can be compared with an earlier change: no restore or creation lies between.
     pub fn continues(&self, earlier: &KeyChange) -> bool {
-        earlier.lineage == self.lineage && self.entry.version != 1
+        earlier.timeline == self.timeline && self.entry.version != 1
     }
 
     /// Whether it deletes the key, or belongs to its deletion.
@@ -153,10 +153,10 @@ impl KeyChange {
 }
 
 impl<'a> KeyHistory<'a> {
-    /// Begins at the end of the newest lineage.
+    /// Begins at the end of the newest timeline.
     pub fn new(chain: &'a Chain, restorable: &'a Restorable, keys: Keys) -> KeyHistory<'a> {
         let mut parts = Vec::new();
-        for spans in restorable.spans.chunk_by(|a, b| a.base.lineage_id == b.base.lineage_id) {
+        for spans in restorable.spans.chunk_by(|a, b| a.base.timeline_id == b.base.timeline_id) {
             let mut reached = RecoveryPoint { revision: 1, time_ms: 0 };
             for (at, span) in spans.iter().enumerate() {
                 if reached.revision < span.base.revision {
@@ -206,7 +206,7 @@ impl<'a> KeyHistory<'a> {
     pub fn caveats(&self, since_ms: i64, last: Option<&KeyChange>) -> Vec<Caveat> {
         let is_listed = |gap: &&Unknown<'_>| {
             let is_older = |last: &KeyChange| {
-                last.lineage == gap.next.lineage_id && last.entry.mod_revision > gap.last()
+                last.timeline == gap.next.timeline_id && last.entry.mod_revision > gap.last()
             };
             gap.next.time_ms >= since_ms && !last.is_some_and(is_older)
         };
@@ -250,21 +250,23 @@ impl<'a> KeyHistory<'a> {
     }
 
     /// Leaves out the other histories, and the parts of this one that end below a revision.
-    pub(crate) fn skip_below(&mut self, lineage: &[u8], revision: i64) {
+    pub(crate) fn skip_below(&mut self, timeline: &[u8], revision: i64) {
         self.parts.retain(|part| match part {
-            Part::Snapshot(entry, ..) => entry.lineage_id == lineage && entry.revision >= revision,
+            Part::Snapshot(entry, ..) => {
+                entry.timeline_id == timeline && entry.revision >= revision
+            }
             Part::Log(span, ..) => {
-                span.base.lineage_id == lineage && span.route.through >= revision
+                span.base.timeline_id == timeline && span.route.through >= revision
             }
         });
     }
 
     /// Leaves out the earlier histories, and the parts of this one that end by a revision.
-    pub(crate) fn skip_through(&mut self, lineage: &[u8], revision: i64) {
+    pub(crate) fn skip_through(&mut self, timeline: &[u8], revision: i64) {
         let end = |part: &Part<'_>| match part {
-            Part::Snapshot(entry, ..) => (entry.lineage_id == lineage).then_some(entry.revision),
+            Part::Snapshot(entry, ..) => (entry.timeline_id == timeline).then_some(entry.revision),
             Part::Log(span, through, _) => {
-                (span.base.lineage_id == lineage).then_some(span.route.through.min(*through))
+                (span.base.timeline_id == timeline).then_some(span.route.through.min(*through))
             }
         };
         let first = self.parts.iter().position(|part| end(part).is_some()).unwrap_or(0);
@@ -335,7 +337,7 @@ impl<'a> KeyHistory<'a> {
 
     fn check_audit(&mut self, Span { base, route }: &Span) {
         let (head, after) = (self.chain.head(), base.revision);
-        if route.through > after && head.has_failed_audit(&base.lineage_id, after, route.through) {
+        if route.through > after && head.has_failed_audit(&base.timeline_id, after, route.through) {
             let text = format!("the log after revision {after} did not give etcd's HashKV");
             if !self.obstacles.contains(&text) {
                 self.obstacles.push(text);
@@ -350,7 +352,7 @@ impl<'a> KeyHistory<'a> {
             let time_ms = times.peek().map_or(0, |(_, time_ms)| *time_ms);
             let is_late = record.revision.0 <= log.late_through();
             let served_ms = (if is_late { log.message.late_since_ms } else { time_ms }, time_ms);
-            let change = self.wanted.change(&record.as_record(), &span.base.lineage_id, served_ms);
+            let change = self.wanted.change(&record.as_record(), &span.base.timeline_id, served_ms);
             let Some(change) = change else { continue };
             let lease = log.message.used_leases.iter().find(|lease| lease.id == change.entry.lease);
             self.changes.push(KeyChange {
@@ -373,7 +375,7 @@ impl<'a> KeyHistory<'a> {
         if let Keys::Exact(key) = &self.wanted.keys {
             let (keys, mut found) = (&self.wanted, Vec::new());
             let is_known = |record: &Record<'_>| {
-                let change = keys.change(record, &entry.lineage_id, (time_ms, entry.time_ms));
+                let change = keys.change(record, &entry.timeline_id, (time_ms, entry.time_ms));
                 found.extend(change.filter(|_| record.main > after));
                 record.main <= after
             };
@@ -394,7 +396,7 @@ impl<'a> KeyHistory<'a> {
     /// Begins to read the records that a snapshot has after a point.
     fn scan(&self, entry: &CatalogueEntry, reached: RecoveryPoint) -> Scan {
         let (mut chain, number, keys) = (self.chain.clone(), entry.number, self.wanted.clone());
-        let (lineage, served_ms) = (entry.lineage_id.clone(), (reached.time_ms, entry.time_ms));
+        let (timeline, served_ms) = (entry.timeline_id.clone(), (reached.time_ms, entry.time_ms));
         let after = reached.revision.max(entry.compact_revision - 1);
         let scan = async move {
             let reader = SnapshotReader::open(&mut chain, number).await?;
@@ -408,7 +410,7 @@ impl<'a> KeyHistory<'a> {
                     && let Some(record) = stream.next()?
                 {
                     let change =
-                        keys.change(&record, &lineage, served_ms).filter(|_| record.main > after);
+                        keys.change(&record, &timeline, served_ms).filter(|_| record.main > after);
                     let is_prefix = matches!(keys.keys, Keys::Prefix(_));
                     found.extend(change.filter(|change| !is_prefix || change.is_of_deletion()));
                     // One more than the limit shows that it was exceeded.
@@ -449,7 +451,7 @@ pub(crate) fn changes_hidden(part: &str) -> Caveat {
 /// where it has expired.
 pub(crate) fn is_in_window(spans: &[Span], next: &CatalogueEntry) -> bool {
     let is_before =
-        |span: &&Span| span.base.lineage_id == next.lineage_id && span.base.number < next.number;
+        |span: &&Span| span.base.timeline_id == next.timeline_id && span.base.number < next.number;
     let verdict = |Span { base, route }: &Span| match route.obstacle {
         Some(Obstacle::BeginsAfter(_)) => Some(false),
         Some(_) => Some(true),

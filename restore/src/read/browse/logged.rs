@@ -63,11 +63,11 @@ async fn diff_in_log(
         return Ok(None);
     };
     let (from, to) = (sides[0].revision(first.revision), sides[1].revision(second.revision));
-    let (after, through, lineage) = (from.min(to), from.max(to), &first.lineage_id);
+    let (after, through, timeline) = (from.min(to), from.max(to), &first.timeline_id);
     let base = if from <= to { first } else { second };
-    if *lineage != second.lineage_id
+    if *timeline != second.timeline_id
         || after < base.revision
-        || chain.head().has_failed_audit(lineage, after, through)
+        || chain.head().has_failed_audit(timeline, after, through)
     {
         return Ok(None);
     }

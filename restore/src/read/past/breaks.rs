@@ -27,7 +27,7 @@ pub(super) fn find(spans: &[Span]) -> Breaks {
     let Some(first) = spans.first() else { return Breaks::default() };
     let (mut all, mut history) = (Vec::new(), 0);
     for (before, after) in spans.iter().zip(&spans[1..]) {
-        let (end, is_restore) = (before.end(), before.base.lineage_id != after.base.lineage_id);
+        let (end, is_restore) = (before.end(), before.base.timeline_id != after.base.timeline_id);
         let from = Mark::new(history, end.revision + 1, Some(end.time_ms));
         history += usize::from(is_restore);
         let resumes = earliest(history, end.time_ms, after);
@@ -59,9 +59,9 @@ impl Past<'_> {
 
     /// Whether a break lies where the revision log should have all writes.
     pub(crate) fn is_hole(&self, gap: &Break) -> bool {
-        let (spans, lineage) = (&self.points.restorable.spans, self.lineage(gap.resumes));
+        let (spans, timeline) = (&self.points.restorable.spans, self.timeline_id(gap.resumes));
         let is_next =
-            |span: &&Span| span.base.lineage_id == lineage && span.base.revision == gap.snapshot;
+            |span: &&Span| span.base.timeline_id == timeline && span.base.revision == gap.snapshot;
         let next = spans.iter().find(is_next).filter(|_| gap.cause() == GoneIn::Gap);
         next.is_some_and(|next| is_in_window(spans, &next.base))
     }
@@ -88,7 +88,7 @@ impl Past<'_> {
             let (before, after) =
                 spans.split_at(spans.partition_point(|span| span.base.number < entry.number));
             let is_reached = before.last().is_some_and(|span| {
-                span.base.lineage_id == entry.lineage_id && span.route.through >= entry.revision
+                span.base.timeline_id == entry.timeline_id && span.route.through >= entry.revision
             });
             let until_ms = after.first().map_or(i64::MAX, |span| span.base.time_ms);
             !is_reached && period.overlaps(Period { since_ms: entry.moment_ms(), until_ms })

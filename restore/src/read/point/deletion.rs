@@ -79,7 +79,7 @@ impl Points<'_> {
                 in_brackets(began)
             );
         }
-        let selected = self.at_revision(began.revision - 1, Some(past.lineage(began))).await;
+        let selected = self.at_revision(began.revision - 1, Some(past.timeline_id(began))).await;
         let failed =
             |source| PointError::BeforeDeletion { what: what.clone(), source: Box::new(source) };
         let selected = selected.map_err(failed)?;

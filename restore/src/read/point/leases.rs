@@ -20,7 +20,7 @@ pub(super) async fn answer_from_snapshots(
     base: &CatalogueEntry,
 ) {
     let is_later = |entry: &&CatalogueEntry| {
-        entry.lineage_id == base.lineage_id && entry.revision >= tail.through
+        entry.timeline_id == base.timeline_id && entry.revision >= tail.through
     };
     let later = chain.catalogue().entries().filter(is_later).min_by_key(|entry| entry.revision);
     if tail.unanswered_leases().next().is_none() {

@@ -49,7 +49,7 @@ impl Points<'_> {
         let is_broken = self.restorable.broken.contains_key(&base.number);
         let tail =
             if is_broken { None } else { Some(self.tail(base, Until::Time(time_ms)).await?) };
-        let mut before = entries.take_while(|entry| entry.lineage_id == base.lineage_id);
+        let mut before = entries.take_while(|entry| entry.timeline_id == base.timeline_id);
         // Some snapshots have the time at which their round began, and revisions from later.
         if tail.as_ref().is_none_or(|tail| tail.through == tail.after && time_ms < base.time_ms)
             && let Some(before) =
@@ -92,11 +92,11 @@ impl Points<'_> {
 
     /// The caveat if the log has stopped, and a later snapshot shows that etcd has not.
     fn gap_after(&self, base: &CatalogueEntry, through: i64, known_ms: i64) -> Option<Caveat> {
-        let is_own = |entry: &CatalogueEntry| entry.lineage_id == base.lineage_id;
+        let is_own = |entry: &CatalogueEntry| entry.timeline_id == base.timeline_id;
         let mut later = self.chain.catalogue().entries().filter(|it| it.number > base.number);
         let next = later.find(|entry| is_own(entry)).filter(|next| next.revision > through)?;
         let mut logged = self.restorable.intervals().into_iter().filter(|one| one.has_log);
-        logged.any(|one| one.lineage == base.lineage_id && one.first <= through).then(|| {
+        logged.any(|one| one.timeline == base.timeline_id && one.first <= through).then(|| {
             let text = format!(
                 "no agent followed etcd from {} to {}, so revisions {} to {} have no time. Choose \
                  the state before with `--revision {through}`, or after with `--snapshot {}`",
@@ -168,7 +168,7 @@ async fn clock_doubt(chain: &Chain, selected: &Selected, time_ms: i64) -> Option
     // The epochs that have dated the chosen revisions, and the one after them.
     let epochs = chain.head().log_epochs().iter().rev();
     let epochs = epochs.filter(|epoch| {
-        epoch.lineage_id == base.lineage_id
+        epoch.timeline_id == base.timeline_id
             && epoch.after_revision <= selected.revision(base.revision)
     });
     let first = epochs.clone().find(|epoch| epoch.after_revision < base.revision);

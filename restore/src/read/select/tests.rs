@@ -65,9 +65,9 @@ fn revision_selects_the_nearest_snapshot_that_contains_it() {
 }
 
 #[test]
-fn newest_lineage_takes_precedence_for_a_revision() {
+fn newest_timeline_takes_precedence_for_a_revision() {
     let mut all = four();
-    all[3].lineage = [7; 16];
+    all[3].timeline = [7; 16];
     all[3].compact_revision = 90;
     let selected = select(&all, Selector::Revision(300), NOW).unwrap();
     assert_eq!((selected.number, selected.trim_to), (20, Some(300)));
@@ -121,8 +121,8 @@ fn catalogue() -> impl Strategy<Value = Vec<Candidate>> {
     proptest::collection::vec(one, 1..12).prop_map(|all| {
         let numbered = all.into_iter().zip(1u64..);
         numbered
-            .map(|((low, width, hours, lineage), number)| Candidate {
-                lineage: [lineage; 16],
+            .map(|((low, width, hours, timeline), number)| Candidate {
+                timeline: [timeline; 16],
                 ..candidate(number, low - 2, low + width, hours)
             })
             .collect()
@@ -138,7 +138,7 @@ proptest! {
                 let chosen = all.iter().find(|one| one.number == selected.number).unwrap();
                 prop_assert!(chosen.contains(revision));
                 prop_assert_eq!(selected.trim_to.unwrap_or(chosen.revision), revision);
-                let nearer = all.iter().any(|one| one.lineage == chosen.lineage
+                let nearer = all.iter().any(|one| one.timeline == chosen.timeline
                     && one.contains(revision) && one.revision < chosen.revision);
                 prop_assert!(!nearer);
             }

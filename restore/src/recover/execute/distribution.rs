@@ -29,8 +29,8 @@ use crate::recover::decide::Way;
 use crate::recover::files::checks::Checks;
 use crate::recover::files::installation::Agent;
 use crate::recover::files::journal::{Journal, State, destination};
-use crate::recover::look::lineages;
 use crate::recover::look::survey::{Node, Request};
+use crate::recover::look::timelines;
 use crate::recover::machine::services::Services;
 use crate::recover::plan::{
     PlannedFile, files_from, planned_files, print_files, source_title, state_from,
@@ -152,7 +152,7 @@ impl Preparation {
             return Err(RecoverError::Unfit(text));
         }
         let (selected, of_state, (state, contents)) =
-            lineages::read_state(vault, selected, request.goes_back).await?;
+            timelines::read_state(vault, selected, request.goes_back).await?;
         node.check_earlier_files(request, &state.reader.facts(), &contents).await?;
         let (prepared, selected) = (&mut node.prepared, &selected);
         let server = prepared

@@ -13,8 +13,8 @@ use crate::recover::decide::{Seen, Way};
 use crate::recover::files::checks::Checks;
 use crate::recover::files::installation::Agent;
 use crate::recover::files::kubeadm::Kubeadm;
-use crate::recover::look::lineages;
 use crate::recover::look::survey::{Node, Request};
+use crate::recover::look::timelines;
 use crate::recover::machine::probe::Prober;
 use crate::recover::plan::{Plan, files_from, planned_files, state_from};
 
@@ -62,7 +62,7 @@ impl ApiServerRecovery {
             return Err(RecoverError::Unfit(text.to_owned()));
         }
         let (selected, of_state, (state, contents)) =
-            lineages::read_state(vault, selected, false).await?;
+            timelines::read_state(vault, selected, false).await?;
         let (agent, kubeadm, checks) = node.complete(vault, request, (&state, &contents)).await?;
         let (urls, [ca, cert, key]) =
             node.prepared.layout().etcd_of_api_server().unwrap_or_default();

@@ -20,9 +20,9 @@ use super::agreement;
 use super::damage::Damage;
 use super::earlier;
 use super::file;
-use super::lineages::{self, StateCaveats};
 use super::local::Look;
 use super::stopped::StoppedMember;
+use super::timelines::{self, StateCaveats};
 use crate::member::swap::Place;
 use crate::node::Command;
 use crate::node::control_plane::certificate::Certificate;
@@ -46,11 +46,11 @@ use crate::recover::machine::probe::{Prober, host_and_port};
 use crate::recover::{RecoverError, failed};
 use crate::support::origin::Origin;
 
-/// Of how many of the newest lineages the members are asked.
-const ASKED_LINEAGES: usize = 3;
+/// Of how many of the newest timelines the members are asked.
+const ASKED_TIMELINES: usize = 3;
 
-/// The last snapshot of each lineage, and the contents of those that were read.
-struct Lineages {
+/// The last snapshot of each timeline, and the contents of those that were read.
+struct Timelines {
     last: Vec<(u64, Facts)>,
     contents: BTreeMap<u64, Option<Contents>>,
 }
@@ -356,7 +356,7 @@ impl Survey {
         request: Request,
     ) -> Result<Survey, RecoverError> {
         let (selected, of_state, (state, mut contents)) =
-            lineages::read_state(vault, selected, request.goes_back).await?;
+            timelines::read_state(vault, selected, request.goes_back).await?;
         let of_file = request.is_of_file().then(|| state.reader.facts());
         contents.cluster_id = of_file.as_ref().map_or(contents.cluster_id, file::founded_id);
         let (agent, kubeadm, checks) = node.complete(vault, &request, (&state, &contents)).await?;
@@ -435,9 +435,9 @@ impl Survey {
         let (own, mut known) = (&self.situation.own, self.known.clone());
         let mut join = Vec::from_iter(self.request.join.clone());
         let mut read =
-            Lineages { last: lineages::last_snapshots(vault).await, contents: BTreeMap::new() };
+            Timelines { last: timelines::last_snapshots(vault).await, contents: BTreeMap::new() };
         // Members of earlier clusters count only if they answer, or are to be joined.
-        let earlier = read.last.iter().take(ASKED_LINEAGES).map(|it| it.1.clone());
+        let earlier = read.last.iter().take(ASKED_TIMELINES).map(|it| it.1.clone());
         let mut former =
             Vec::from_iter(earlier.chain([self.state.reader.facts()]).flat_map(members_in));
         former.retain(|it| known.iter().all(|own| own.peer_urls != it.peer_urls));
@@ -528,7 +528,7 @@ impl Survey {
     async fn recognise(
         &self,
         vault: &mut Vault,
-        read: &mut Lineages,
+        read: &mut Timelines,
         url: Option<&str>,
         seen: &mut Seen,
     ) {
@@ -542,7 +542,7 @@ impl Survey {
                 continue;
             }
             if let Entry::Vacant(place) = read.contents.entry(number) {
-                place.insert(lineages::contents_of(vault, number).await);
+                place.insert(timelines::contents_of(vault, number).await);
             }
             let is_real = |it: &&Contents| it.is_installed || !self.contents.is_installed;
             let Some(contents) = read.contents[&number].as_ref().filter(is_real) else { continue };

@@ -1,12 +1,12 @@
 //! The fallback chains about which a recovery would ask. The store tells that without any agent.
 
 use holdfast_vault::chain::Chain;
-use holdfast_vault::relief::superseded::{are_superseded, marked_reliefs};
+use holdfast_vault::fallback::superseded::{are_superseded, marked_fallbacks};
 
 /// Names one chain without a valid mark, and counts the others.
 #[holdfast_vault::boxed]
 pub(super) async fn problem(own: &Chain) -> Option<String> {
-    let chains = match marked_reliefs(own.access().store(), own.access().cluster()).await {
+    let chains = match marked_fallbacks(own.access().store(), own.access().cluster()).await {
         Ok(chains) => chains,
         Err(error) => return Some(format!("cannot look for fallback chains: {error}")),
     };
@@ -20,6 +20,6 @@ pub(super) async fn problem(own: &Chain) -> Option<String> {
     Some(format!(
         "a recovery would stop to ask about fallback chain {}{others}: no agent has confirmed that \
          the cluster continues it. `holdfast backup` compares them, and names the next step",
-        chain.relief.cluster
+        chain.fallback.cluster
     ))
 }

@@ -573,7 +573,7 @@ async fn check_fails_if_it_cannot_search() {
 
 #[tokio::test]
 #[ignore = "needs S3 servers and a KMS plugin"]
-async fn relief_chain_counts_as_a_backup_until_it_is_removed() {
+async fn fallback_chain_counts_as_a_backup_until_it_is_removed() {
     for kind in KINDS {
         let ((s3, etcd), mut plugin) = (servers(kind).await, KeyPlugin::start());
         let site = Site::on_s3(&s3, "backups/prod");
@@ -591,17 +591,17 @@ async fn relief_chain_counts_as_a_backup_until_it_is_removed() {
         back_up(&site, &etcd, "relieved").await;
         plugin.restart();
         let marker = last(&s3, "/relief/").await;
-        let relief = marker.rsplit('/').next().unwrap();
-        for (key, _) in s3.versions("backups").await.iter().filter(|it| it.0.contains(relief)) {
+        let fallback = marker.rsplit('/').next().unwrap();
+        for (key, _) in s3.versions("backups").await.iter().filter(|it| it.0.contains(fallback)) {
             s3.call("DELETE", &format!("backups/{key}"), "", None).await;
         }
-        assert!(site.succeed(&site.on_vault(&["vault", "check"])).await.err.contains(relief));
+        assert!(site.succeed(&site.on_vault(&["vault", "check"])).await.err.contains(fallback));
 
         delete_all(&s3).await;
         let time = advised_time(&site.refuse(&site.on_vault(&["vault", "check"])).await).unwrap();
         let own = ["vault", "copy", "--as-of", &time, "--to", &copy];
-        assert!(site.succeed(&site.on_vault(&own)).await.err.contains(relief));
-        let chosen = ["--cluster", relief, "--recovery-key-file", &paper];
+        assert!(site.succeed(&site.on_vault(&own)).await.err.contains(fallback));
+        let chosen = ["--cluster", fallback, "--recovery-key-file", &paper];
         site.succeed(&site.on_vault(&[&own[..], &chosen].concat())).await;
         site.succeed(&["get", "first", "--from", &copy, "--keys", &keys]).await;
         site.succeed(&[&["get", "relieved", "--from", &copy][..], &chosen].concat()).await;

@@ -16,7 +16,7 @@ pub enum AccessError {
     /// The first provider cannot wrap a seed, or cannot open the wrap that was just stored.
     #[error(transparent)]
     Wrap(Box<WrapError>),
-    /// The key service does not report its current key id.
+    /// The KMS does not report its current key id.
     #[error("cannot get the key id of the first provider's KMS: {source}")]
     Service {
         /// What it returned.
@@ -74,9 +74,9 @@ impl From<WrapError> for AccessError {
 }
 
 impl AccessError {
-    /// Whether a key service caused the error: it is unreachable, refuses, or returns an invalid
+    /// Whether a KMS caused the error: it is unreachable, refuses, or returns an invalid
     /// response.
-    pub fn is_key_service(&self) -> bool {
+    pub fn is_kms(&self) -> bool {
         let by_service = |error: &WrapError| matches!(error, WrapError::Service { .. });
         match self {
             AccessError::Wrap(error) => by_service(error),

@@ -40,7 +40,7 @@ impl Access {
         };
         let has_refused =
             matches!(error, AccessError::Locked { errors, .. } if errors.iter().any(is_refusal));
-        error.is_key_service() && !(has_refused && self.providers.first_key().await.is_ok())
+        error.is_kms() && !(has_refused && self.providers.first_key().await.is_ok())
     }
 
     fn spares(&self) -> MutexGuard<'_, Vec<SpareKey>> {

@@ -71,7 +71,7 @@ impl Access {
     }
 
     /// Wraps and stores a new seed, under the first provider and for the recovery key if there is
-    /// one, and returns the seed's entry for a commit. If the key service is unreachable, the seed
+    /// one, and returns the seed's entry for a commit. If the KMS is unreachable, the seed
     /// is wrapped for the recovery key only; a rewrap adds the other wrap.
     pub(crate) async fn store_seed(&self, seed: &Seed) -> Result<crate::proto::Seed, AccessError> {
         self.store_wrapped_seed(seed, self.wrap_with(&self.providers, seed).await).await
@@ -87,7 +87,7 @@ impl Access {
         let recipient = self.recipient();
         match (wrapped, recipient) {
             (Ok(wrapped), _) => wraps.push(self.put_wrap(seed, &wrapped).await?),
-            (Err(error), Some(recipient)) if error.is_key_service() => {
+            (Err(error), Some(recipient)) if error.is_kms() => {
                 let (seed, key) = (seed.id(), recipient.key_id());
                 tracing::warn!(
                     %seed,

@@ -159,14 +159,14 @@ impl Log {
             .map(drop)
     }
 
-    /// The end of a lineage's log with at most `most` records; `None`: it has no object, or a later
-    /// lineage has one.
+    /// The end of a timeline's log with at most `most` records; `None`: it has no object, or a
+    /// later timeline has one.
     #[crate::boxed]
-    pub async fn end(&self, lineage: &[u8], most: usize) -> Result<Option<LogEnd>, ChainError> {
-        let last = self.newest().await?.filter(|last| last.position.lineage_id == lineage);
+    pub async fn end(&self, timeline: &[u8], most: usize) -> Result<Option<LogEnd>, ChainError> {
+        let last = self.newest().await?.filter(|last| last.position.timeline_id == timeline);
         let Some(last) = last else { return Ok(None) };
         let (mut records, mut wanted) = (Vec::new(), last.through());
-        let runs: Vec<_> = self.runs_of(lineage).collect();
+        let runs: Vec<_> = self.runs_of(timeline).collect();
         for run in runs {
             while records.len() < most
                 && wanted > last.message.unbroken_after.max(run.listed.after_revision)

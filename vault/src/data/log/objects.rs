@@ -81,7 +81,7 @@ pub struct LogSummary {
     size_bytes: u64,
 }
 
-/// Where a lineage's log ends.
+/// Where a timeline's log ends.
 #[derive(Debug, Clone)]
 pub struct LogEnd {
     /// Its last readable object.
@@ -242,9 +242,9 @@ impl Log {
         Ok(None)
     }
 
-    /// The epochs of a lineage, newest first.
-    pub(super) fn runs_of<'a>(&'a self, lineage: &'a [u8]) -> impl Iterator<Item = &'a Run> {
-        self.runs().iter().rev().filter(move |run| run.listed.lineage_id == lineage)
+    /// The epochs of a timeline, newest first.
+    pub(super) fn runs_of<'a>(&'a self, timeline: &'a [u8]) -> impl Iterator<Item = &'a Run> {
+        self.runs().iter().rev().filter(move |run| run.listed.timeline_id == timeline)
     }
 
     pub(super) fn learned(&self) -> MutexGuard<'_, Learned> {
@@ -259,11 +259,11 @@ impl Log {
         self.runs().binary_search_by_key(&epoch, Run::epoch).ok().map(|at| &self.runs()[at])
     }
 
-    /// Says so if an epoch whose commit is lost has revisions of `lineage` above `revision`.
-    pub(crate) fn unlisted_after(&self, lineage: &[u8], revision: i64) -> Option<String> {
+    /// Says so if an epoch whose commit is lost has revisions of `timeline` above `revision`.
+    pub(crate) fn unlisted_after(&self, timeline: &[u8], revision: i64) -> Option<String> {
         let end = self.listing.unlisted_end.as_ref()?;
         let (epoch, through) = (end.epoch, end.through_revision);
-        (end.lineage_id == lineage && through > revision).then(|| {
+        (end.timeline_id == timeline && through > revision).then(|| {
             format!(
                 "epoch {epoch} of the log goes on to revision {through}, but the commit that began \
                  it is missing"

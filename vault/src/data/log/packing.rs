@@ -176,7 +176,7 @@ impl Packer<'_> {
     /// Those of `numbers` that are due: the newest state does not need them, and they have waited.
     async fn due(&self, run: &Run, mut numbers: Range<u64>) -> Result<Range<u64>, ChainError> {
         let latest = self.chain.catalogue().latest();
-        if let Some(latest) = latest.filter(|latest| latest.lineage_id == run.listed.lineage_id) {
+        if let Some(latest) = latest.filter(|latest| latest.timeline_id == run.listed.timeline_id) {
             let later = self.log.first_above(run, numbers.clone(), latest.revision).await?;
             numbers.end = later.map_or(numbers.end, |later| later.number());
         }

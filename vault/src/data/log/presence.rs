@@ -20,7 +20,7 @@ const PAGE: u64 = PAGE_OBJECTS as u64;
 /// The last epoch that begins at or before a snapshot; 0: none.
 fn epoch_at(chain: &Chain, base: &CatalogueEntry) -> u64 {
     let found = chain.head().log_epochs().iter().rfind(|listed| {
-        listed.lineage_id == base.lineage_id && listed.after_revision <= base.revision
+        listed.timeline_id == base.timeline_id && listed.after_revision <= base.revision
     });
     found.map_or(0, |listed| listed.epoch)
 }

@@ -19,7 +19,7 @@ use std::sync::Arc;
 /// A state that the log may continue.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Position {
-    pub(super) lineage: Bytes,
+    pub(super) timeline: Bytes,
     pub(super) revision: i64,
     /// Of its last record; empty: unknown.
     pub(super) digest: Bytes,
@@ -128,8 +128,8 @@ impl Log {
 
     /// The route from a snapshot's revision, without the proof that it continues that snapshot.
     pub(crate) async fn find(&self, base: &CatalogueEntry) -> Result<Route, ChainError> {
-        let (lineage, revision) = (base.lineage_id.clone(), base.revision);
-        self.route_from(Position { lineage, revision, digest: Bytes::new() }).await
+        let (timeline, revision) = (base.timeline_id.clone(), base.revision);
+        self.route_from(Position { timeline, revision, digest: Bytes::new() }).await
     }
 
     /// Like [`Log::find`], and lists all objects of the route, so that it avoids the missing ones.
@@ -165,7 +165,7 @@ impl Log {
 
     #[crate::boxed]
     pub(super) async fn route_from(&self, start: Position) -> Result<Route, ChainError> {
-        let runs: Vec<&Run> = self.runs_of(&start.lineage).collect();
+        let runs: Vec<&Run> = self.runs_of(&start.timeline).collect();
         // Of a long window, most epochs have ended before the start, and the chain shows that.
         let last = |(age, run): (usize, &'_ &Run)| {
             let pack = self.packs().last_of(run.epoch()).filter(|_| age > 0);
@@ -216,7 +216,7 @@ impl Log {
             route.obstacle =
                 self.fault((run.epoch(), next)).filter(|_| is_needed).map(Obstacle::Lost);
         }
-        let unlisted = || self.unlisted_after(&start.lineage, at.revision).map(Obstacle::Lost);
+        let unlisted = || self.unlisted_after(&start.timeline, at.revision).map(Obstacle::Lost);
         route.obstacle = route.obstacle.or_else(unlisted);
         Ok(Route { start, through: at.revision, ..route })
     }
@@ -246,7 +246,7 @@ impl Log {
             |last: i64| format!("revisions {} to {last} are missing in the log", reached + 1);
         let after = run.listed.after_revision;
         if after > reached {
-            if self.runs_of(&at.lineage).any(|other| other.epoch() < epoch) {
+            if self.runs_of(&at.timeline).any(|other| other.epoch() < epoch) {
                 return Ok(Step::Blocked(Obstacle::Lost(missing(after))));
             }
             let first = self.summary((epoch, run.numbers.start)).await?;
@@ -297,10 +297,10 @@ impl Log {
         Ok(Step::Continues(Leg { epoch, numbers, after: reached, through: last.through() }, last))
     }
 
-    /// The lowest of these revisions after which a later epoch of the same lineage begins.
+    /// The lowest of these revisions after which a later epoch of the same timeline begins.
     fn takeover_among(&self, run: &Run, revisions: &Range<i64>) -> Option<i64> {
         let later =
-            self.runs_of(&run.listed.lineage_id).filter(|other| other.epoch() > run.epoch());
+            self.runs_of(&run.listed.timeline_id).filter(|other| other.epoch() > run.epoch());
         later.map(|other| other.listed.after_revision).filter(|at| revisions.contains(at)).min()
     }
 
@@ -332,7 +332,7 @@ impl Log {
         if chain.head().packs_log && !chain.gaps().is_empty() {
             return Ok(lost);
         }
-        for runs in self.runs().chunk_by(|a, b| a.listed.lineage_id == b.listed.lineage_id) {
+        for runs in self.runs().chunk_by(|a, b| a.listed.timeline_id == b.listed.timeline_id) {
             let mut reached = 0;
             for (run, next) in runs.iter().zip(&runs[1..]) {
                 let end = self.last_readable(run, run.numbers.clone()).await?;

@@ -3,7 +3,7 @@
 //! Its objects are opened first to find out how far it reaches and which leases exist at its end,
 //! which a restore needs before the first record. A [`Log`] that caches fetches each of them once.
 
-use super::times::{TimeDoubt, Timeline};
+use super::times::{TimeDoubt, TimeSearch};
 use super::{Log, LogCursor, Obstacle, Place, Route};
 use crate::chain::{Chain, ChainError};
 use crate::data::snapshot::SnapshotError;
@@ -96,8 +96,8 @@ impl LogTail {
 
     async fn read(&mut self, base: &CatalogueEntry, until: Until) -> Result<(), ChainError> {
         let moment_ms = if let Until::Time(time_ms) = until { time_ms } else { i64::MAX };
-        let (mut cursor, mut timeline) =
-            (self.cursor(), Timeline::new(base.moment_ms(), moment_ms));
+        let (mut cursor, mut search) =
+            (self.cursor(), TimeSearch::new(base.moment_ms(), moment_ms));
         let mut last: Option<Place> = None;
         while !self.continues && until != Until::Revision(self.through) {
             let Some((log, _)) = cursor.next(false).await? else {
@@ -107,21 +107,21 @@ impl LogTail {
             };
             let place = (log.position.epoch, log.position.number);
             if let Some(last) = last.filter(|(epoch, number)| (*epoch, number + 1) != place) {
-                self.read_answers(&base.lineage_id, last, Some(place)).await?;
+                self.read_answers(&base.timeline_id, last, Some(place)).await?;
             }
             let known = self.through;
             for (revision, time_ms) in log.times().filter(|(revision, _)| *revision > known) {
                 self.continues = match until {
                     Until::End => false,
                     Until::Revision(last) => revision > last,
-                    Until::Time(_) => timeline.is_after(&log, revision, time_ms),
+                    Until::Time(_) => search.is_after(&log, revision, time_ms),
                 };
                 if self.continues {
                     break;
                 }
                 (self.through, self.time_ms) = (revision, time_ms);
             }
-            timeline.passed(&log);
+            search.passed(&log);
             // A compaction that came later would take history from the chosen moment, but no key.
             if self.through > known || !self.continues {
                 self.compact_revision = Some(log.message.compact_revision)
@@ -139,9 +139,9 @@ impl LogTail {
             last = Some(place);
         }
         if let Some(last) = last {
-            self.read_answers(&base.lineage_id, last, None).await?;
+            self.read_answers(&base.timeline_id, last, None).await?;
         }
-        self.doubt = timeline.doubt;
+        self.doubt = search.doubt;
         if self.doubt.is_none() && moment_ms < i64::MAX {
             let newest = self.log.newest().await?;
             self.doubt = newest.and_then(|last| last.message.clock_step?.doubt(moment_ms));
@@ -153,12 +153,12 @@ impl LogTail {
     /// objects without revisions. Damage there fails no restore.
     async fn read_answers(
         &mut self,
-        lineage: &Bytes,
+        timeline: &Bytes,
         last: Place,
         next: Option<Place>,
     ) -> Result<(), ChainError> {
         let log = self.log.clone();
-        let later = log.runs_of(lineage).filter(|run| run.epoch() >= last.0).map(|run| {
+        let later = log.runs_of(timeline).filter(|run| run.epoch() >= last.0).map(|run| {
             let first = if run.epoch() == last.0 { last.1 + 1 } else { 0 };
             (run.epoch(), run.numbers.start.max(first)..run.numbers.end)
         });

@@ -106,7 +106,7 @@ impl OpenedLog {
 }
 
 /// Follows the times of consecutive revisions up to a moment.
-pub(super) struct Timeline {
+pub(super) struct TimeSearch {
     moment_ms: i64,
     /// The snapshot's time, which only the first revision is compared with.
     taken_ms: i64,
@@ -118,10 +118,10 @@ pub(super) struct Timeline {
     pub(super) doubt: Option<TimeDoubt>,
 }
 
-impl Timeline {
+impl TimeSearch {
     /// From a snapshot that was taken at `taken_ms`.
-    pub(super) fn new(taken_ms: i64, moment_ms: i64) -> Timeline {
-        Timeline {
+    pub(super) fn new(taken_ms: i64, moment_ms: i64) -> TimeSearch {
+        TimeSearch {
             moment_ms,
             taken_ms,
             is_first: true,

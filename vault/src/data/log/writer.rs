@@ -25,8 +25,8 @@ const MAX_PACKED_EPOCHS: usize = 8192;
 /// Where and how a new writer continues the log.
 #[derive(Debug, Clone, Default)]
 pub struct NewEpoch {
-    /// The lineage of its revisions.
-    pub lineage_id: Bytes,
+    /// The timeline of its revisions.
+    pub timeline_id: Bytes,
     /// Its first revision is the one above this.
     pub after_revision: i64,
     /// The highest revision that the log so far knows to have been served.
@@ -93,7 +93,7 @@ impl Vault {
             log.window_ms = new.window_ms;
             log.epochs.push(LogEpoch {
                 epoch,
-                lineage_id: new.lineage_id.clone(),
+                timeline_id: new.timeline_id.clone(),
                 data_seed_id: keys.seed().seed_id.clone(),
                 first_number: 1,
                 since_number: head.number + 1,
@@ -117,7 +117,7 @@ impl Vault {
         let last = LogPosition {
             epoch,
             through_revision: new.after_revision,
-            lineage_id: new.lineage_id.clone(),
+            timeline_id: new.timeline_id.clone(),
             ..LogPosition::default()
         };
         Ok(LogWriter {
@@ -150,12 +150,12 @@ impl Vault {
     ) -> Result<(), ChainError> {
         let draft = |chain: &Chain| {
             let mut log = chain.head().revision_log.clone().unwrap_or_default();
-            let (lineage_id, after_revision) = (base.lineage_id.clone(), base.revision);
+            let (timeline_id, after_revision) = (base.timeline_id.clone(), base.revision);
             log.failed_audits.retain(|one| {
-                (&one.lineage_id, one.after_revision) != (&lineage_id, after_revision)
+                (&one.timeline_id, one.after_revision) != (&timeline_id, after_revision)
             });
             log.failed_audits.push(FailedAudit {
-                lineage_id,
+                timeline_id,
                 after_revision,
                 through_revision,
                 since_number: chain.head().number + 1,
@@ -180,7 +180,7 @@ impl LogWriter {
         &self.access
     }
 
-    /// Goes on with the times of the lineage's last object.
+    /// Goes on with the times of the timeline's last object.
     pub fn continue_clock(&mut self, last: &LogObject) {
         self.clock = WriterClock::after(last);
     }

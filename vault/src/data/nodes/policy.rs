@@ -142,7 +142,7 @@ impl Policy {
         intervals.flat_map(|interval| self.by_zone(interval)).any(|own| own.covers(other))
     }
 
-    /// How long the newest snapshot of an older lineage is kept.
+    /// How long the newest snapshot of an older timeline is kept.
     pub fn lineages(&self) -> Duration {
         let all = self.retention.iter().map(|(_, rules)| rules.lineages);
         all.max().unwrap_or(RetentionPolicy::default().lineages)

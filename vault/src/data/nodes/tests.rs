@@ -66,7 +66,7 @@ proptest! {
             time_ms: hour * 3_600_000,
             revision: 0,
             proven_level: None,
-            lineage: Vec::new(),
+            timeline: Vec::new(),
             restorable: true,
             pin: None,
         };

@@ -107,7 +107,7 @@ impl Base {
 
     /// Whether this is still the newest snapshot, and its objects are still the chain's live set.
     /// The live set alone is not enough: another snapshot may have the same objects and belong to
-    /// another lineage.
+    /// another timeline.
     pub(crate) fn is_of(&self, chain: &Chain) -> bool {
         let latest = chain.catalogue().latest().map(|entry| entry.number);
         latest == self.entry.as_ref().map(|entry| entry.number) && live_set(chain) == self.objects
@@ -156,7 +156,7 @@ impl Base {
     }
 
     /// The segments, as the comparison with a source needs them.
-    pub fn segments(&self, merge: &MergePlan, new_lineage: bool) -> Vec<BaseSegment> {
+    pub fn segments(&self, merge: &MergePlan, new_timeline: bool) -> Vec<BaseSegment> {
         let numbered = merge.copy.iter().zip(0u32..);
         let chosen: BTreeMap<[u8; 16], u32> = numbered
             .flat_map(|(group, number)| group.segments.iter().map(move |id| (*id, number)))
@@ -170,7 +170,7 @@ impl Base {
                 range: (rev(segment.first.as_ref()), rev(segment.last.as_ref())),
                 live: live.clone(),
                 only_differences: false,
-                copy_group: chosen.get(id.as_bytes()).copied().filter(|_| !new_lineage),
+                copy_group: chosen.get(id.as_bytes()).copied().filter(|_| !new_timeline),
             })
         });
         made.collect()

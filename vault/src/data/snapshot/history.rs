@@ -13,7 +13,7 @@ pub enum HistoryMatch {
         /// Why.
         reason: String,
     },
-    /// The histories share revisions up to `fork` and differ after that: a new lineage.
+    /// The histories share revisions up to `fork` and differ after that: a new timeline.
     Diverged {
         /// The highest revision that both certainly share; 0: none.
         fork: i64,
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restored_cluster_is_a_new_lineage_after_a_linearizable_read() {
+    fn a_restored_cluster_is_a_new_timeline_after_a_linearizable_read() {
         let restored = SourceFacts {
             revision: 1000,
             raft_index: 10,
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_with_a_revision_bump_is_a_new_lineage() {
+    fn a_restore_with_a_revision_bump_is_a_new_timeline() {
         // Its revision is above the last one, and its C explains all missing records. Only raft
         // index and term show the restore.
         let bumped = SourceFacts {
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_history_that_diverged_is_a_new_lineage() {
+    fn a_history_that_diverged_is_a_new_timeline() {
         let parted = SourceFacts {
             changed: 200,
             lowest_changed: 801,
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn another_cluster_id_or_a_lower_term_is_a_new_lineage() {
+    fn another_cluster_id_or_a_lower_term_is_a_new_timeline() {
         let restored = SourceFacts { cluster_id: 0xb, ..healthy() };
         assert!(matches!(compare(&BASE, &restored), HistoryMatch::Diverged { fork: 1000, .. }));
         // A term never falls while the index grows.

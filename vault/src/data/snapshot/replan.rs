@@ -1,7 +1,7 @@
 //! What a read does if an object is missing: it reads the chain's head again and makes a new plan.
 //!
 //! A snapshot's objects exist as long as the snapshot does, and for the grace after a prune forgot
-//! it. A read that takes longer goes on with the oldest later snapshot of the same lineage. Up to
+//! it. A read that takes longer goes on with the oldest later snapshot of the same timeline. Up to
 //! the revision that is read, that one can only have fewer records.
 //!
 //! No record is returned twice: those at or below the last returned revision are skipped. No
@@ -88,7 +88,7 @@ impl Progress {
         let later = || {
             catalogue.entries().find(|entry| {
                 let newer = entry.number > wanted.number && entry.revision >= wanted.revision;
-                newer && entry.lineage_id == wanted.lineage_id && !entry.contested
+                newer && entry.timeline_id == wanted.timeline_id && !entry.contested
             })
         };
         same.or_else(later).cloned()

@@ -23,8 +23,8 @@ use super::{SnapshotError, base, body};
 use crate::chain::access::AccessError;
 use crate::chain::writer::WriterKeys;
 use crate::chain::{Chain, ChainError, Round};
-use crate::format::{LineageId, ObjectId, TagKey};
-use crate::proto::{Facts, Lineage, ObjectRef, SegmentRef};
+use crate::format::{ObjectId, TagKey, TimelineId};
+use crate::proto::{Facts, ObjectRef, SegmentRef, Timeline};
 use commit::{assemble, commit};
 use holdfast_policies::history::{Admission, Doubts, Evidence, admit};
 use std::collections::BTreeMap;
@@ -55,17 +55,17 @@ pub async fn take(
     let round = Round::begin(access.clock().boot_ms());
     chain.refresh().await?;
     let started = chain.state().number();
-    let lineage_before = options.if_lineage.clone().unwrap_or_else(|| lineage_id(chain));
+    let timeline_before = options.if_timeline.clone().unwrap_or_else(|| timeline_id(chain));
     for _ in 0..=options.repeats {
         if let Some(outcome) = covered(chain, started, &source.facts(), options) {
             return Ok(outcome);
         }
-        if lineage_id(chain) != lineage_before {
+        if timeline_id(chain) != timeline_before {
             let reason = "another writer began a new timeline during this backup".to_owned();
             return Ok(Outcome::Late { reason });
         }
         let base = base::Base::load(chain).await?;
-        let lineage = new_lineage(chain, options);
+        let timeline = new_timeline(chain, options);
         let result = prepare(chain, &base, keys, source, options).await?;
         source = result.1;
         let mut prepared = match result.0 {
@@ -87,7 +87,7 @@ pub async fn take(
             keys.recheck(chain).await?;
             let claim = options.claim.as_ref();
             if let Some(summary) =
-                commit(chain, keys, &mut prepared, &lineage, claim, round).await?
+                commit(chain, keys, &mut prepared, &timeline, claim, round).await?
             {
                 return Ok(Outcome::Committed(Box::new(summary)));
             }
@@ -100,7 +100,7 @@ pub async fn take(
 }
 
 /// The outcome if a snapshot that was committed after `started` is at least as new as the source;
-/// `None` for a new lineage.
+/// `None` for a new timeline.
 fn covered(
     chain: &Chain,
     started: u64,
@@ -108,23 +108,24 @@ fn covered(
     options: &SnapshotOptions,
 ) -> Option<Outcome> {
     let latest = chain.catalogue().latest().filter(|latest| latest.number > started)?;
-    let same = chain.head().lineage.as_ref().is_some_and(|now| now.lineage_id == latest.lineage_id);
+    let same =
+        chain.head().timeline.as_ref().is_some_and(|now| now.timeline_id == latest.timeline_id);
     let newer = latest.raft_index >= facts.raft_index && latest.revision >= facts.revision;
-    (options.new_lineage.is_none() && same && newer)
+    (options.new_timeline.is_none() && same && newer)
         .then_some(Outcome::Covered { number: latest.number })
 }
 
-fn lineage_id(chain: &Chain) -> bytes::Bytes {
-    chain.head().lineage.as_ref().map(|lineage| lineage.lineage_id.clone()).unwrap_or_default()
+fn timeline_id(chain: &Chain) -> bytes::Bytes {
+    chain.head().timeline.as_ref().map(|timeline| timeline.timeline_id.clone()).unwrap_or_default()
 }
 
-fn new_lineage(chain: &Chain, options: &SnapshotOptions) -> Option<Lineage> {
-    let reason = options.new_lineage.clone()?;
+fn new_timeline(chain: &Chain, options: &SnapshotOptions) -> Option<Timeline> {
+    let reason = options.new_timeline.clone()?;
     let access = chain.access();
-    let id = LineageId::random(&mut **access.entropy());
-    let parent = chain.head().lineage.as_ref().map(|lineage| lineage.lineage_id.clone());
-    Some(Lineage {
-        lineage_id: id.to_bytes(),
+    let id = TimelineId::random(&mut **access.entropy());
+    let parent = chain.head().timeline.as_ref().map(|timeline| timeline.timeline_id.clone());
+    Some(Timeline {
+        timeline_id: id.to_bytes(),
         parent_id: parent.unwrap_or_default(),
         fork_revision: 0,
         since_number: 0,
@@ -146,8 +147,8 @@ async fn prepare(
     let access = chain.access().clone();
     let index = access.sealing_seed().ok_or(ChainError::ReadOnly)?;
     let mut facts = source.facts();
-    let mode = match &options.new_lineage {
-        Some(_) => Mode::NewLineage,
+    let mode = match &options.new_timeline {
+        Some(_) => Mode::NewTimeline,
         None => Mode::Same {
             compact_revision: facts.compact_revision,
             base_revision: base.revision().unwrap_or(-1),
@@ -158,7 +159,7 @@ async fn prepare(
     let tag_key = TagKey::from_bytes(&chain.head().tag_key).ok_or_else(|| SnapshotError::Base {
         detail: "the chain's tag key doesn't have 32 bytes".to_owned(),
     })?;
-    let mut segments = base.segments(&merge, options.new_lineage.is_some());
+    let mut segments = base.segments(&merge, options.new_timeline.is_some());
     let differences = source.differences();
     if let Some(differences) = &differences {
         differences::mark_named(&mut segments, base, differences)?;
@@ -196,8 +197,8 @@ async fn prepare(
     }
     add_counts(&mut facts, &result);
     let entries = chain.catalogue().entries();
-    let is_new_lineage = options.new_lineage.is_some();
-    facts.set_whole_snapshot(loss::whole_snapshot(entries, base.facts(), &facts, is_new_lineage));
+    let is_new_timeline = options.new_timeline.is_some();
+    facts.set_whole_snapshot(loss::whole_snapshot(entries, base.facts(), &facts, is_new_timeline));
     let mut buckets;
     (buckets, source) = body::read_buckets(&access, keys, source, base, options).await?;
     result.findings.extend(buckets.lost.iter().copied().map(Finding::Lost));
@@ -232,7 +233,7 @@ fn refusal(
     result: &WalkResult,
     options: &SnapshotOptions,
 ) -> Option<Outcome> {
-    if options.new_lineage.is_some() {
+    if options.new_timeline.is_some() {
         return None;
     }
     let entry = base.entry()?;

@@ -1,7 +1,7 @@
 //! Compares the sorted records of a source with the indexes of the base snapshot's segments. No
 //! I/O.
 //!
-//! - Within a lineage a live bit is only ever turned off. The record must be at or below the
+//! - Within a timeline a live bit is only ever turned off. The record must be at or below the
 //!   compaction revision C, or copied forward, or its segment is lost. In the last case its records
 //!   are uploaded again, and that is a finding.
 //! - A record that is missing above C stays live and is a finding.

@@ -8,7 +8,7 @@
 
 use super::local::{CHECK_BYTES, LocalKey};
 use super::{
-    EncryptionConfig, KeyService, KmsConfig, ProviderConfig, Recipient, RecoveryKey, WrapError,
+    EncryptionConfig, KmsConfig, KmsService, ProviderConfig, Recipient, RecoveryKey, WrapError,
 };
 use holdfast_policies::providers::{Consents, Key};
 use std::fmt;
@@ -121,7 +121,7 @@ pub(super) struct Provider {
 pub(super) enum Backend {
     Local(ProviderKind, Box<LocalKey>),
     Identity,
-    Kms(Arc<dyn KeyService>),
+    Kms(Arc<dyn KmsService>),
     Recovery(Box<RecoveryKey>),
 }
 
@@ -137,7 +137,7 @@ impl Providers {
     pub fn from_config(
         config: &EncryptionConfig,
         sealing: Sealing,
-        connect: &mut dyn FnMut(&KmsConfig) -> Arc<dyn KeyService>,
+        connect: &mut dyn FnMut(&KmsConfig) -> Arc<dyn KmsService>,
     ) -> Providers {
         let mut list = Vec::new();
         for provider in &config.providers {

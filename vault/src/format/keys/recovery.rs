@@ -1,6 +1,6 @@
 //! The recovery key: a key pair whose secret half is kept on paper. The public half is enough to
-//! wrap seeds but cannot open them. So an agent can continue while its key service is unreachable,
-//! and the printed half opens a vault whose key service is permanently lost.
+//! wrap seeds but cannot open them. So an agent can continue while its KMS is unreachable,
+//! and the printed half opens a vault whose KMS is permanently lost.
 //!
 //! ```text
 //! shared        X25519(ephemeral secret, public half) = X25519(secret half, ephemeral public)

@@ -1,4 +1,4 @@
-//! Key services: they encrypt 64 bytes and decrypt them later, as a Kubernetes KMS v2 plugin does.
+//! KMS plugins: they encrypt 64 bytes and decrypt them later, as a Kubernetes KMS v2 plugin does.
 //!
 //! The vault uses only this trait; the client of the plugins is in another crate. Responses are
 //! checked against the limits of Kubernetes (`k8s.io/apiserver`, kmsv2/envelope.go: 1 KiB of
@@ -14,7 +14,7 @@ pub(crate) const MAX_RESPONSE_BYTES: usize = 1024;
 /// Maximum total length of annotation names and values, in bytes.
 pub(crate) const MAX_ANNOTATION_BYTES: usize = 32 * 1024;
 
-/// Status of a key service.
+/// Status of a KMS.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceStatus {
     /// The protocol version: `v2`, or `v2beta1`.
@@ -36,7 +36,7 @@ pub struct Encrypted {
     pub annotations: BTreeMap<String, Vec<u8>>,
 }
 
-/// Why a call to a key service failed.
+/// Why a call to a KMS failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ServiceError {
     /// Unreachable or too slow. The call can be repeated.
@@ -61,9 +61,9 @@ pub enum ServiceError {
     },
 }
 
-/// A key service.
+/// A KMS.
 #[async_trait::async_trait]
-pub trait KeyService: Send + Sync {
+pub trait KmsService: Send + Sync {
     /// Asks for version, health and current key id.
     async fn status(&self) -> Result<ServiceStatus, ServiceError>;
 

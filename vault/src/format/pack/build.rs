@@ -44,8 +44,8 @@ impl PackBuilder {
         let (message, own) = (&object.message, &object.position);
         self.messages.last().and_then(|last| last.position.as_ref()).is_none_or(|last| {
             message.previous.as_ref() == Some(last)
-                && (own.epoch, own.number, &own.lineage_id)
-                    == (last.epoch, last.number + 1, &last.lineage_id)
+                && (own.epoch, own.number, &own.timeline_id)
+                    == (last.epoch, last.number + 1, &last.timeline_id)
                 && message.after_revision == last.through_revision
                 && message.gap.is_none()
                 && self.bytes.saturating_add(memory_bytes(message)) <= PACK_BYTES

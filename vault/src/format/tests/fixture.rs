@@ -162,7 +162,7 @@ impl Fixture {
             written_ms: 1_700_000_000_000,
             host: "cp1".into(),
             next_run_ms: 1_700_003_600_000,
-            last_round: Some(LastRound { completed: true, snapshot: 2, ..LastRound::default() }),
+            last_backup: Some(LastBackup { completed: true, snapshot: 2, ..LastBackup::default() }),
             problems: vec![Problem {
                 id: "p".into(),
                 text: "full".into(),
@@ -180,7 +180,7 @@ impl Fixture {
         Body {
             vault_id: self.vault.to_bytes(),
             cluster_id: self.cluster.to_bytes(),
-            lineage_id: LineageId::random(&mut self.entropy).to_bytes(),
+            timeline_id: TimelineId::random(&mut self.entropy).to_bytes(),
             base_number: 1,
             base_sha256: Bytes::from_static(&[7; 32]),
             segments: segment.into_iter().collect(),
@@ -191,13 +191,13 @@ impl Fixture {
     }
 
     pub(super) fn commit(&mut self, body: &ObjectRef) -> Commit {
-        let lineage = LineageId::random(&mut self.entropy).to_bytes();
+        let timeline = TimelineId::random(&mut self.entropy).to_bytes();
         let entry = CatalogueEntry {
             number: 2,
             body_id: body.object_id.clone(),
             body_size_bytes: body.size_bytes,
             body_sha256: body.sha256.clone(),
-            lineage_id: lineage.clone(),
+            timeline_id: timeline.clone(),
             revision: 12,
             ..CatalogueEntry::default()
         };
@@ -213,7 +213,11 @@ impl Fixture {
             writer_id: WriterId::random(&mut self.entropy).to_bytes(),
             attempt_id: ObjectId::random(&mut self.entropy).to_bytes(),
             epoch: 1,
-            lineage: Some(Lineage { lineage_id: lineage, since_number: 1, ..Lineage::default() }),
+            timeline: Some(Timeline {
+                timeline_id: timeline,
+                since_number: 1,
+                ..Timeline::default()
+            }),
             time_ms: 1_700_000_000_000,
             floor: 1,
             added: vec![body.clone()],

@@ -34,7 +34,7 @@ impl Checker<'_> {
         }
         let (latest, head) = (self.vault.chain().catalogue().latest(), self.vault.head());
         if let Some(fault) =
-            latest.and_then(|one| log.unlisted_after(&one.lineage_id, one.revision))
+            latest.and_then(|one| log.unlisted_after(&one.timeline_id, one.revision))
         {
             let name = self.vault.access().names().commit(head.era, head.number + 1);
             self.report.findings.retain(|finding| finding.object != name);

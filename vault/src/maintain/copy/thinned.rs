@@ -62,7 +62,7 @@ fn was_continued(chain: &Chain, earlier: &Commit, entry: &CatalogueEntry) -> boo
         pack.map_or(epoch.after_revision, |pack| pack.after_revision) <= entry.revision
     };
     earlier.log_epochs().iter().any(|epoch| {
-        epoch.lineage_id == entry.lineage_id
+        epoch.timeline_id == entry.timeline_id
             && chain.head().has_expired((epoch.epoch, epoch.first_number.max(1)))
             && reaches(epoch)
     })

@@ -3,7 +3,7 @@
 use crate::chain::inventory::{self, Item, by_name};
 use crate::chain::{Chain, Names};
 use crate::format::ROOT_NAME;
-use crate::open::relief::Relief;
+use crate::open::fallback::Fallback;
 use crate::store::{ObjectVersion, Usage, distinct};
 use std::collections::BTreeMap;
 
@@ -80,15 +80,16 @@ impl<'v> Versions<'v> {
         found.map(|(name, _)| *name)
     }
 
-    /// When the last commit or log object of this cluster, or of its relief chains, was written.
+    /// When the last commit or log object of this cluster, or of its fallback chains, was written.
     pub(super) fn last_added_ms(&self) -> i64 {
         let (names, own) = (self.chain.access().names(), self.chain.access().cluster());
-        let reliefs = self.listed.keys().filter_map(|name| Relief::of_name(name));
-        let reliefs = reliefs.filter(|it| it.stands_for == own).map(|it| Names::new(it.cluster));
-        let reliefs = Vec::from_iter(reliefs);
+        let fallbacks = self.listed.keys().filter_map(|name| Fallback::of_name(name));
+        let fallbacks =
+            fallbacks.filter(|it| it.stands_for == own).map(|it| Names::new(it.cluster));
+        let fallbacks = Vec::from_iter(fallbacks);
         let added = self.listed.iter().filter(|(name, _)| {
             names.parse_log(name).is_some()
-                || reliefs.iter().any(|it| it.parse_commit(name).is_some())
+                || fallbacks.iter().any(|it| it.parse_commit(name).is_some())
         });
         let times = added.filter_map(|(_, all)| Some(created(all).last()?.modified_ms));
         times.fold(self.head_ms, i64::max)

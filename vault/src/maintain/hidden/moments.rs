@@ -20,7 +20,7 @@ const CLUSTERS: usize = 64;
 /// What is hidden of a vault that does not open whole.
 ///
 /// # Errors
-/// The store or the key service has failed, so nothing is known.
+/// The store or the KMS has failed, so nothing is known.
 pub async fn search(
     store: &Store,
     options: &(dyn Fn() -> VaultOptions + Sync),

@@ -4,7 +4,7 @@
 //! and the log after it. What the anchor covers expires in one prune and is deleted by the next, so
 //! that a running restore can finish.
 //!
-//! The log after the last snapshot of an ended lineage holds that history's last state. It stays
+//! The log after the last snapshot of an ended timeline holds that history's last state. It stays
 //! for `retention.lineages`, and keeps that snapshot. The log before a suspected loss of data stays
 //! as long as the hold on its snapshot.
 //!
@@ -94,21 +94,21 @@ pub(crate) fn first_needed(chain: &Chain, options: &PruneOptions, now_ms: i64) -
     Some(anchor.into_iter().chain(before_log).map(|entry| entry.number).max().unwrap_or(0))
 }
 
-/// The snapshot from which the log leads to the last state of a lineage that has ended.
+/// The snapshot from which the log leads to the last state of a timeline that has ended.
 pub(crate) fn last_base<'c>(
     chain: &'c Chain,
-    lineage: &[u8],
+    timeline: &[u8],
     options: &PruneOptions,
 ) -> Option<&'c CatalogueEntry> {
-    chain.catalogue().latest().filter(|latest| latest.lineage_id != lineage)?;
-    let own = || chain.catalogue().entries().rev().filter(|entry| entry.lineage_id == lineage);
+    chain.catalogue().latest().filter(|latest| latest.timeline_id != timeline)?;
+    let own = || chain.catalogue().entries().rev().filter(|entry| entry.timeline_id == timeline);
     own().find(|entry| !options.broken.contains(&entry.number)).or_else(|| {
         let unavailable = chain.unavailable_snapshots();
         own().find(|entry| unavailable.contains(&entry.number))
     })
 }
 
-/// For each ended lineage whose last state is still kept, the revision of its last snapshot.
+/// For each ended timeline whose last state is still kept, the revision of its last snapshot.
 async fn kept_ends<'c>(
     chain: &'c Chain,
     log: &Log,
@@ -120,7 +120,7 @@ async fn kept_ends<'c>(
     let start_ms = start_ms(chain, options, (span_ms, now_ms));
     let mut kept = BTreeMap::new();
     for run in log.runs() {
-        let Some(base) = last_base(chain, &run.listed.lineage_id, options) else { continue };
+        let Some(base) = last_base(chain, &run.listed.timeline_id, options) else { continue };
         let last = log.last_readable(run, run.numbers.clone()).await?;
         let mut ended_ms = last.as_ref().map_or(run.listed.begun_ms, |last| last.message.sealed_ms);
         if log.has_unavailable_end(run, last.as_deref()).await? {
@@ -128,7 +128,7 @@ async fn kept_ends<'c>(
             ended_ms = next.map_or(now_ms, |next| next.listed.begun_ms);
         }
         if ended_ms > start_ms {
-            kept.insert(&base.lineage_id[..], base.revision);
+            kept.insert(&base.timeline_id[..], base.revision);
         }
     }
     Ok(kept)
@@ -141,7 +141,7 @@ async fn held_base(chain: &Chain, log: &Log, run: &Run, now_ms: i64) -> Result<i
     let holds =
         holds.filter(|hold| hold.reason == Vault::SUSPECTED_LOSS && hold.expires_ms > now_ms);
     let mut held = Vec::from_iter(holds.filter_map(|hold| chain.catalogue().get(hold.snapshot)));
-    held.retain(|entry| entry.lineage_id == run.listed.lineage_id);
+    held.retain(|entry| entry.timeline_id == run.listed.timeline_id);
     if !held.is_empty()
         && let Some(first) = log.first_where(run, run.numbers.clone(), &|_| true).await?
     {
@@ -167,12 +167,12 @@ impl Expiry {
         };
         expiry.anchor = anchor.number;
         let mut bases = kept_ends(chain, log, options, now_ms).await?;
-        bases.insert(&anchor.lineage_id, anchor.revision);
+        bases.insert(&anchor.timeline_id, anchor.revision);
         let successors = log.runs().iter().skip(1).map(Some).chain([None]);
         let runs = log.runs().iter().zip(successors);
         for (run, next) in runs.filter(|(run, _)| run.listed.since_number < anchor.number) {
             let epoch = &run.listed;
-            let covered = bases.get(&epoch.lineage_id[..]).copied().unwrap_or(i64::MAX);
+            let covered = bases.get(&epoch.timeline_id[..]).copied().unwrap_or(i64::MAX);
             let covered = covered.min(held_base(chain, log, run, now_ms).await?);
             let is_kept = |object: Mark| object.through > covered || object.sealed_ms > start_ms;
             // The chain tells which packs expire, also if they cannot be read.
@@ -188,7 +188,7 @@ impl Expiry {
             }
             let last = log.last_readable(run, run.numbers.clone()).await?;
             let continued_from = next
-                .filter(|next| next.listed.lineage_id == epoch.lineage_id)
+                .filter(|next| next.listed.timeline_id == epoch.timeline_id)
                 .map_or(i64::MAX, |next| next.listed.after_revision);
             let may_be_needed = covered < continued_from
                 && after_packs < run.numbers.end

@@ -124,7 +124,7 @@ fn decide<'e>(
     let head = chain.head();
     let first_needed = first_needed(chain, options, clocks.now_ms());
     let ends =
-        head.log_epochs().iter().filter_map(|epoch| last_base(chain, &epoch.lineage_id, options));
+        head.log_epochs().iter().filter_map(|epoch| last_base(chain, &epoch.timeline_id, options));
     let ends = Vec::from_iter(ends.map(|base| base.number));
     let facts: Vec<SnapshotFact> = entries
         .map(|entry| {
@@ -159,7 +159,7 @@ fn decide<'e>(
                 time_ms: entry.time_ms,
                 revision: entry.revision,
                 proven_level: level.and_then(|level| u8::try_from(level).ok()),
-                lineage: entry.lineage_id.to_vec(),
+                timeline: entry.timeline_id.to_vec(),
                 restorable: !options.broken.contains(&number),
                 pin: if forever { pinned } else { in_window.or(before_end).or(longest) },
             }

@@ -107,7 +107,7 @@ async fn replaced_by_packs(
     for entry in entries {
         let leading = base.filter(|base| {
             base.time_ms.div_euclid(DAY_MS) == entry.time_ms.div_euclid(DAY_MS)
-                && !head.has_failed_audit(&base.lineage_id, base.revision, entry.revision)
+                && !head.has_failed_audit(&base.timeline_id, base.revision, entry.revision)
         });
         match leading.and_then(|base| packs.between(base, entry)) {
             Some(_) if retained.contains(&entry.number) => {}

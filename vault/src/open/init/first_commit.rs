@@ -1,24 +1,24 @@
-//! The first commit of a cluster's chain: its index seed, tag key and lineage.
+//! The first commit of a cluster's chain: its index seed, tag key and timeline.
 
 use super::{VaultError, create_or_read};
 use crate::chain::Chain;
 use crate::chain::access::Access;
 use crate::data::vault::Vault;
 use crate::format::keys::IndexSeed;
-use crate::format::{ClusterId, LineageId, StoreId, TagKey};
+use crate::format::{ClusterId, StoreId, TagKey, TimelineId};
 use crate::proto::action::Kind;
-use crate::proto::{Action, Commit, Lineage, StoreRef, VaultIdentity};
+use crate::proto::{Action, Commit, StoreRef, Timeline, VaultIdentity};
 use std::sync::Arc;
 
-/// Creates the chain of a cluster and opens it. `relief_of`: the cluster that a relief chain stands
-/// in for.
+/// Creates the chain of a cluster and opens it. `fallback_of`: the cluster that a fallback chain
+/// stands in for.
 pub(crate) async fn begin_chain(
     access: Access,
     root: VaultIdentity,
-    relief_of: Option<ClusterId>,
+    fallback_of: Option<ClusterId>,
     (name, packs_log): (&str, bool),
 ) -> Result<Vault, VaultError> {
-    first_commit(&access, &root, relief_of, (name, packs_log)).await?;
+    first_commit(&access, &root, fallback_of, (name, packs_log)).await?;
     Ok(Vault::from_chain(Chain::load(Arc::new(access)).await?, root))
 }
 
@@ -26,17 +26,17 @@ pub(crate) async fn begin_chain(
 async fn first_commit(
     access: &Access,
     root: &VaultIdentity,
-    relief_of: Option<ClusterId>,
+    fallback_of: Option<ClusterId>,
     (name, packs_log): (&str, bool),
 ) -> Result<(), VaultError> {
     let index = IndexSeed::random(&mut **access.entropy());
     let seed = access.store_seed(index.seed()).await?;
     access.add_seed(index.seed().clone());
     let attempt = access.random_object_id();
-    let (tag_key, lineage, store) = {
+    let (tag_key, timeline, store) = {
         let mut entropy = access.entropy();
         let entropy = &mut **entropy;
-        (TagKey::random(entropy), LineageId::random(entropy), StoreId::random(entropy))
+        (TagKey::random(entropy), TimelineId::random(entropy), StoreId::random(entropy))
     };
     let init = Action { kind: Kind::Init.into(), snapshot: 0, reason: String::new() };
     let commit = Commit {
@@ -47,10 +47,10 @@ async fn first_commit(
         writer_id: access.writer().to_bytes(),
         attempt_id: attempt.to_bytes(),
         epoch: crate::chain::rules::FIRST_EPOCH,
-        lineage: Some(Lineage {
-            lineage_id: lineage.to_bytes(),
+        timeline: Some(Timeline {
+            timeline_id: timeline.to_bytes(),
             since_number: 1,
-            ..Lineage::default()
+            ..Timeline::default()
         }),
         time_ms: access.clock().now_ms(),
         floor: 1,
@@ -64,7 +64,7 @@ async fn first_commit(
         recovery_public: recovery_public(access),
         cluster_name: name.to_owned(),
         packs_log,
-        relief_of: relief_of.map(|cluster| cluster.to_bytes()).unwrap_or_default(),
+        fallback_of: fallback_of.map(|cluster| cluster.to_bytes()).unwrap_or_default(),
         ..Commit::default()
     };
     let bytes = access.seal_commit(&commit)?;

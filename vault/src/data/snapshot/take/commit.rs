@@ -14,7 +14,7 @@ use crate::format::remarks::with_skew;
 use crate::proto::action::Kind;
 use crate::proto::segment_ref::Class;
 use crate::proto::{
-    Action, CatalogueEntry, Claim, Facts, HighWater, Lineage, ObjectKind, ObjectRef, SegmentRef,
+    Action, CatalogueEntry, Claim, Facts, HighWater, ObjectKind, ObjectRef, SegmentRef, Timeline,
 };
 use holdfast_policies::clocks::Clocks;
 
@@ -59,13 +59,13 @@ pub(super) fn assemble(
 }
 
 /// The catalogue entry, except for number, time and uploaded bytes.
-fn entry(prepared: &Prepared, body: &ObjectRef, lineage_id: bytes::Bytes) -> CatalogueEntry {
+fn entry(prepared: &Prepared, body: &ObjectRef, timeline_id: bytes::Bytes) -> CatalogueEntry {
     let facts = &prepared.facts;
     CatalogueEntry {
         body_id: body.object_id.clone(),
         body_size_bytes: body.size_bytes,
         body_sha256: body.sha256.clone(),
-        lineage_id,
+        timeline_id,
         revision: facts.revision,
         compact_revision: facts.compact_revision,
         taken_ms: facts.taken_ms,
@@ -83,16 +83,16 @@ pub(super) async fn commit(
     chain: &mut Chain,
     keys: &WriterKeys,
     prepared: &mut Prepared,
-    lineage: &Option<Lineage>,
+    timeline: &Option<Timeline>,
     claim: Option<&Claim>,
     round: Round,
 ) -> Result<Option<Summary>, SnapshotError> {
     let access = chain.access().clone();
-    let lineage = lineage.clone().or_else(|| chain.head().lineage.clone()).unwrap_or_default();
+    let timeline = timeline.clone().or_else(|| chain.head().timeline.clone()).unwrap_or_default();
     let message = crate::proto::Body {
         vault_id: access.vault().to_bytes(),
         cluster_id: access.cluster().to_bytes(),
-        lineage_id: lineage.lineage_id.clone(),
+        timeline_id: timeline.timeline_id.clone(),
         base_number: chain.state().number(),
         base_sha256: chain.state().sha256().to_vec().into(),
         segments: prepared.segments.clone(),
@@ -109,7 +109,7 @@ pub(super) async fn commit(
     let spills = prepared.added.iter().filter(|object| object.kind() == ObjectKind::Spill);
     let spilled: u64 = spills.map(|object| object.size_bytes).sum();
     let uploaded_bytes = prepared.segment_bytes + spilled + body.size_bytes;
-    let entry = entry(prepared, &body, lineage.lineage_id.clone());
+    let entry = entry(prepared, &body, timeline.timeline_id.clone());
     let source_version = with_skew(&entry.source_version, clocks);
     let entry = CatalogueEntry { uploaded_bytes, source_version, ..entry };
     let facts = &prepared.facts;
@@ -131,9 +131,9 @@ pub(super) async fn commit(
     let time_ms = access.clock().now_ms();
     draft.high_water = Some(HighWater { revision, raft_index: facts.raft_index, time_ms });
     draft.catalogue.insert = Some(entry.clone());
-    if chain.head().lineage.as_ref() != Some(&lineage) {
+    if chain.head().timeline.as_ref() != Some(&timeline) {
         let fork = prepared.walk.counts.fork();
-        draft.lineage = Some(Lineage { fork_revision: fork, ..lineage });
+        draft.timeline = Some(Timeline { fork_revision: fork, ..timeline });
     }
     // A claim ends with the first snapshot of another cluster.
     let claim = claim.or(chain.head().claim.as_ref());

@@ -12,19 +12,19 @@ pub(super) fn whole_snapshot<'a>(
     entries: impl DoubleEndedIterator<Item = &'a CatalogueEntry>,
     before: Option<&Facts>,
     facts: &Facts,
-    is_new_lineage: bool,
+    is_new_timeline: bool,
 ) -> u64 {
     let known = before.map_or(0, Facts::whole_snapshot);
     let Some(first_missing) = facts.first_missing_revision() else {
         let is_same_member = facts.is_from_log()
             || before.is_some_and(|before| before.etcd_member_id == facts.etcd_member_id);
-        return if is_same_member && !is_new_lineage { known } else { 0 };
+        return if is_same_member && !is_new_timeline { known } else { 0 };
     };
     if known > 0 {
         return known;
     }
     let is_new = before.is_some_and(|before| !before.shows_loss())
-        && (is_new_lineage || facts.has_vanished_record());
+        && (is_new_timeline || facts.has_vanished_record());
     entries
         .rev()
         .find(|entry| is_new || entry.revision < first_missing)
@@ -60,9 +60,9 @@ mod tests {
             (&[gap, "whole_snapshot=4"], &[], false, 4),
             (&[gap, "whole_snapshot=4"], &[], true, 0),
         ];
-        for (before, own, is_new_lineage, expected) in cases {
+        for (before, own, is_new_timeline, expected) in cases {
             let found =
-                whole_snapshot(entries.iter(), Some(&facts(before)), &facts(own), is_new_lineage);
+                whole_snapshot(entries.iter(), Some(&facts(before)), &facts(own), is_new_timeline);
             assert_eq!(found, expected, "{before:?}, then {own:?}");
         }
     }

@@ -24,12 +24,12 @@ pub struct SnapshotOptions {
     pub known: Option<u64>,
     /// Objects that are known to be lost or damaged. Their content is stored again.
     pub damaged: BTreeSet<ObjectId>,
-    /// The reason to begin a new lineage, which is the answer to `Outcome::Diverged`.
-    pub new_lineage: Option<String>,
-    /// Whether that lineage is recorded as confirmed.
+    /// The reason to begin a new timeline, which is the answer to `Outcome::Diverged`.
+    pub new_timeline: Option<String>,
+    /// Whether that timeline is recorded as confirmed.
     pub is_confirmed: bool,
-    /// If the vault's lineage is not this one, nothing is committed.
-    pub if_lineage: Option<bytes::Bytes>,
+    /// If the vault's timeline is not this one, nothing is committed.
+    pub if_timeline: Option<bytes::Bytes>,
     /// The claim that is committed with the snapshot.
     pub claim: Option<Claim>,
     /// Set if the source's history is known to differ from the log's after the newest snapshot.
@@ -62,9 +62,9 @@ impl Default for SnapshotOptions {
             linearizable: false,
             known: None,
             damaged: BTreeSet::new(),
-            new_lineage: None,
+            new_timeline: None,
             is_confirmed: false,
-            if_lineage: None,
+            if_timeline: None,
             claim: None,
             left_log: None,
             if_suspect: IfSuspect::Commit,
@@ -91,7 +91,8 @@ pub enum Outcome {
         /// Why.
         reason: String,
     },
-    /// The source has another history. Confirm it by a linearizable read, then begin a new lineage.
+    /// The source has another history. Confirm it by a linearizable read, then begin a new
+    /// timeline.
     Diverged {
         /// The highest revision that both histories certainly share.
         fork: i64,

@@ -93,7 +93,7 @@ impl Walk {
                     self.gone_tags.insert(entry.tag);
                 }
             }
-            Mode::NewLineage => {
+            Mode::NewTimeline => {
                 self.result.counts.vanished += 1;
                 let lowest = &mut self.result.counts.lowest_vanished;
                 *lowest = (*lowest).min(entry.rev.0);
@@ -154,7 +154,7 @@ impl Walk {
         self.result.counts.changed += 1;
         let lowest = &mut self.result.counts.lowest_changed;
         *lowest = (*lowest).min(record.main);
-        if self.mode == Mode::NewLineage {
+        if self.mode == Mode::NewTimeline {
             return emit.emit(new_target(record), record);
         }
         self.add_finding(Finding::Changed(record.rev()));

@@ -261,12 +261,12 @@ fn an_old_record_that_reappears_is_reported() {
 }
 
 #[test]
-fn a_new_lineage_takes_over_all_differences() {
+fn a_new_timeline_takes_over_all_differences() {
     let (etcd, base) = three();
     let mut source = etcd.alive();
     source.remove(0);
     source[0].value[0] ^= 1;
-    let (result, sink) = walk(&base, &[], &source, Mode::NewLineage);
+    let (result, sink) = walk(&base, &[], &source, Mode::NewTimeline);
     assert!(result.findings.is_empty());
     let counts = result.counts;
     assert_eq!((counts.common, counts.changed, counts.vanished), (1, 1, 1));
@@ -275,7 +275,7 @@ fn a_new_lineage_takes_over_all_differences() {
 
 #[test]
 fn an_unsorted_source_is_refused() {
-    let mut walk = Walk::new(vec![], Mode::NewLineage);
+    let mut walk = Walk::new(vec![], Mode::NewTimeline);
     let record = SourceRecord {
         main: 5,
         sub: 0,

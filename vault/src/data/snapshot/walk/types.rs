@@ -176,15 +176,15 @@ impl std::fmt::Display for Finding {
 /// How differences are treated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// The lineage continues. The values are the source's C (-1: none) and the base's revision.
+    /// The timeline continues. The values are the source's C (-1: none) and the base's revision.
     Same {
         /// Records at or below it may be missing in the source.
         compact_revision: i64,
         /// Records at or below it should be in the base.
         base_revision: i64,
     },
-    /// A new lineage begins: all differences are taken over from the source.
-    NewLineage,
+    /// A new timeline begins: all differences are taken over from the source.
+    NewTimeline,
 }
 
 /// A base segment after the walk.

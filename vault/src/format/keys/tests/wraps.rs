@@ -59,7 +59,7 @@ enum Answer {
 }
 
 #[async_trait::async_trait]
-impl KeyService for Plugin {
+impl KmsService for Plugin {
     async fn status(&self) -> Result<ServiceStatus, ServiceError> {
         let (version, healthz, key_id) = ("v2".into(), "ok".into(), "kek-1".into());
         Ok(ServiceStatus { version, healthz, key_id })

@@ -85,7 +85,7 @@ pub enum WrapError {
     /// The object that contains the wrap is damaged or too new.
     #[error(transparent)]
     Object(#[from] ClearError),
-    /// The key service failed.
+    /// The KMS failed.
     #[error("{wrap} needs {needed}: {source}")]
     Service {
         /// The wrap.

@@ -10,7 +10,7 @@ use crate::format::keys::place::WrapPlace;
 use crate::format::keys::provider::{Backend, Provider};
 use crate::format::keys::service::check_response;
 use crate::format::keys::{
-    Encrypted, KeyName, KeyService, ProviderKind, Providers, Seed, WrapOwner, local, recovery,
+    Encrypted, KeyName, KmsService, ProviderKind, Providers, Seed, WrapOwner, local, recovery,
 };
 use crate::format::seal::equal_in_constant_time;
 use crate::format::{SeedId, WrapId, decode_wrap, hex};
@@ -177,7 +177,7 @@ fn place_of<'w>(
 
 /// Opens a wrap with a KMS plugin, which must return seed ‖ commitment.
 async fn open_kms(
-    service: &dyn KeyService,
+    service: &dyn KmsService,
     wrap: &Wrap,
     needed: &KeyName,
 ) -> Result<Zeroizing<[u8; 32]>, WrapError> {

@@ -1,4 +1,4 @@
-//! Checks the relief chains when the key service is back.
+//! Checks the fallback chains when the KMS is back.
 //!
 //! A chain that the cluster continues is marked as superseded, so that a restore need not ask about
 //! it. That needs a snapshot that a quorum has confirmed after the listing. A chain that differs or
@@ -6,41 +6,42 @@
 //!
 //! A mark needs a proof, so later writes cannot end an alarm.
 //!
-//! The chains are listed when the agent starts, once a day, in a requested round, and while an open
-//! chain lacks its mark. In between, each round asks for one object by name for each locked chain.
+//! The chains are listed when the agent starts, once a day, in a requested backup, and while an
+//! open chain lacks its mark. In between, each backup asks for one object by name for each locked
+//! chain.
 
-use super::relief_descent::Comparisons;
+use super::fallback_descent::Comparisons;
 use crate::context::Context;
 use crate::report::metrics::gauge;
 use crate::report::problems::{Alarm, Kind};
-use crate::snapshot::RoundReport;
+use crate::snapshot::BackupReport;
 use crate::vaults::candidates::fallback::ChainContent;
 use crate::vaults::{self, OpenError};
 use holdfast_policies::choice::Quality;
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::{ChainError, Names};
+use holdfast_vault::fallback::superseded::{MarkedFallback, marked_fallbacks};
 use holdfast_vault::format::ClusterId;
 use holdfast_vault::init::VaultError;
-use holdfast_vault::relief::superseded::{MarkedRelief, marked_reliefs};
 use holdfast_vault::{Store, StoreError, Vault};
 use std::ops::Range;
 
-/// The time between two checks of all relief chains.
+/// The time between two checks of all fallback chains.
 const CHECK_MS: i64 = 86_400_000;
 /// The same when one chain could not be checked.
 const RETRY_CHECK_MS: i64 = 3_600_000;
-/// Locked chains whose next commit is asked for in each round.
+/// Locked chains whose next commit is asked for in each backup.
 const MOST_ASKED: usize = 32;
 /// Chains that an alarm names.
 const MOST_NAMED: usize = 3;
 
-/// What the last check of the relief chains has found.
+/// What the last check of the fallback chains has found.
 #[derive(Default)]
-pub(super) struct ReliefChains {
+pub(super) struct FallbackChains {
     /// The time in which no listing is due.
     checked_ms: Range<i64>,
     locked: Vec<LockedChain>,
-    /// Whether a chain may wait for a round that marks it.
+    /// Whether a chain may wait for a backup that marks it.
     pub(super) has_unmarked: bool,
     /// The alarms of chains that the cluster may not continue.
     doubts: Vec<Alarm>,
@@ -54,22 +55,22 @@ struct LockedChain {
     next: String,
 }
 
-/// The chains, as they were before a round.
+/// The chains, as they were before a backup.
 pub(super) struct Listing {
-    chains: Result<Vec<MarkedRelief>, StoreError>,
+    chains: Result<Vec<MarkedFallback>, StoreError>,
     at_ms: i64,
 }
 
-/// The round that has followed a listing.
-pub(super) struct LaterRound<'a> {
-    pub(super) report: &'a mut RoundReport,
+/// The backup that has followed a listing.
+pub(super) struct LaterBackup<'a> {
+    pub(super) report: &'a mut BackupReport,
     /// Whether a quorum has confirmed its snapshot since the listing.
     pub(super) is_confirmed: bool,
     /// Whether a person gives up the chains with `--take-over`.
     pub(super) takes_over: bool,
 }
 
-impl ReliefChains {
+impl FallbackChains {
     async fn is_due(&self, store: &Store, now_ms: i64) -> bool {
         if self.has_unmarked || !self.checked_ms.contains(&now_ms) {
             return true;
@@ -93,43 +94,43 @@ impl ReliefChains {
         if !self.is_due(vault.store(), now_ms).await {
             return None;
         }
-        let chains = marked_reliefs(vault.store(), vault.access().cluster()).await;
+        let chains = marked_fallbacks(vault.store(), vault.access().cluster()).await;
         Some(Listing { chains, at_ms: now_ms })
     }
 
-    /// Opens the listed chains, apart from the one that this process still writes. After a `round`,
-    /// it also compares them with the vault.
+    /// Opens the listed chains, apart from the one that this process still writes. After a
+    /// `backup`, it also compares them with the vault.
     pub(super) async fn check(
         &mut self,
         context: &Context,
         (vault, written): (&mut Vault, Option<&Vault>),
         Listing { chains, at_ms }: Listing,
-        mut round: Option<LaterRound<'_>>,
+        mut backup: Option<LaterBackup<'_>>,
     ) {
-        let chains = match (chains, &mut round) {
+        let chains = match (chains, &mut backup) {
             (Ok(chains), _) => chains,
             (Err(error), None) => return tracing::warn!(%error, "Cannot look for fallback chains."),
-            (Err(error), Some(round)) => {
+            (Err(error), Some(backup)) => {
                 let text = format!("the fallback chains cannot be listed: {error}");
-                return round.report.warnings.push(text);
+                return backup.report.warnings.push(text);
             }
         };
         self.checked_ms = at_ms..at_ms + CHECK_MS;
         self.has_unmarked = written.is_some();
         self.locked.clear();
-        if round.is_some() {
+        if backup.is_some() {
             self.doubts.clear();
         }
-        let written = written.map(|relief| relief.access().cluster());
-        for chain in chains.iter().filter(|chain| Some(chain.relief.cluster) != written) {
-            let which = (0, chain.relief.cluster);
+        let written = written.map(|fallback| fallback.access().cluster());
+        for chain in chains.iter().filter(|chain| Some(chain.fallback.cluster) != written) {
+            let which = (0, chain.fallback.cluster);
             let opened = vaults::open_cluster(&context.config, &context.env, which).await;
             let is_locked = self.note_access(chain, &opened);
             let is_superseded = chain.is_superseded(vault.chain(), vault.head().number).await;
-            match &mut round {
+            match &mut backup {
                 _ if is_superseded => {}
-                Some(round) if round.takes_over || !is_locked => {
-                    self.has_unmarked |= !self.supersede(vault, chain, opened, round).await;
+                Some(backup) if backup.takes_over || !is_locked => {
+                    self.has_unmarked |= !self.supersede(vault, chain, opened, backup).await;
                 }
                 _ => self.has_unmarked |= !is_locked,
             }
@@ -139,12 +140,12 @@ impl ReliefChains {
     }
 
     /// Notes a chain that only the recovery key opens. Gives whether it is one.
-    fn note_access(&mut self, chain: &MarkedRelief, opened: &Result<Vault, OpenError>) -> bool {
-        let cluster = chain.relief.cluster;
+    fn note_access(&mut self, chain: &MarkedFallback, opened: &Result<Vault, OpenError>) -> bool {
+        let cluster = chain.fallback.cluster;
         let (era, number) = match opened {
             _ if chain.newest_commit == 0 => return false,
-            Ok(relief) if relief.recovery_only_seeds() == 0 => return false,
-            Ok(relief) => (relief.head().era, relief.head().number),
+            Ok(fallback) if fallback.recovery_only_seeds() == 0 => return false,
+            Ok(fallback) => (fallback.head().era, fallback.head().number),
             Err(error) if is_locked(error) => (chain.era, chain.newest_commit),
             Err(error) => {
                 tracing::warn!(%cluster, %error, "Cannot tell which key opens this fallback chain.");
@@ -161,17 +162,18 @@ impl ReliefChains {
     async fn supersede(
         &mut self,
         vault: &mut Vault,
-        chain: &MarkedRelief,
+        chain: &MarkedFallback,
         opened: Result<Vault, OpenError>,
-        round: &mut LaterRound<'_>,
+        backup: &mut LaterBackup<'_>,
     ) -> bool {
-        let cluster = chain.relief.cluster;
-        let newest = opened.as_ref().ok().and_then(|relief| relief.chain().catalogue().latest());
-        // Another agent has added a snapshot during the round.
+        let cluster = chain.fallback.cluster;
+        let newest =
+            opened.as_ref().ok().and_then(|fallback| fallback.chain().catalogue().latest());
+        // Another agent has added a snapshot during the backup.
         if newest.is_some_and(|entry| entry.number > chain.newest_commit) {
             return false;
         }
-        if !round.takes_over && opened.as_ref().is_err_and(|error| error.key_service().is_some()) {
+        if !backup.takes_over && opened.as_ref().is_err_and(|error| error.kms_error().is_some()) {
             let text = format!(
                 "fallback chain {cluster} cannot be compared with the cluster until the KMS is back"
             );
@@ -179,16 +181,16 @@ impl ReliefChains {
             return false;
         }
         let doubt = self.doubt(vault, chain, opened).await;
-        let mut is_marked = round.is_confirmed && (round.takes_over || doubt.is_none());
+        let mut is_marked = backup.is_confirmed && (backup.takes_over || doubt.is_none());
         if is_marked
-            && let Err(error) = chain.supersede(vault.chain(), round.report.entry.number).await
+            && let Err(error) = chain.supersede(vault.chain(), backup.report.entry.number).await
         {
             let text = format!("fallback chain {cluster} cannot be marked as superseded: {error}");
-            round.report.warnings.push(text);
+            backup.report.warnings.push(text);
             is_marked = false;
         }
         match doubt {
-            Some(doubt) if is_marked => round.report.warnings.push(format!(
+            Some(doubt) if is_marked => backup.report.warnings.push(format!(
                 "fallback chain {cluster} {doubt}. Because of --take-over, only --cluster \
                  {cluster} restores it from now on"
             )),
@@ -209,22 +211,22 @@ impl ReliefChains {
     async fn doubt(
         &mut self,
         vault: &mut Vault,
-        chain: &MarkedRelief,
+        chain: &MarkedFallback,
         opened: Result<Vault, OpenError>,
     ) -> Option<String> {
-        let relief = opened.as_ref().map_err(ToString::to_string);
-        let state = match ChainContent::of(chain, relief).await {
+        let fallback = opened.as_ref().map_err(ToString::to_string);
+        let state = match ChainContent::of(chain, fallback).await {
             ChainContent::Unreadable(reason) => return Some(format!("cannot be read ({reason})")),
             ChainContent::State(state) => state,
         };
         let reason = match opened {
-            Ok(relief) if has_uncommitted_body(chain, &relief) => {
+            Ok(fallback) if has_uncommitted_body(chain, &fallback) => {
                 "a further snapshot whose commit is lost or was never written".to_owned()
             }
-            Ok(mut relief)
+            Ok(mut fallback)
                 if state.candidate.quality == Quality::Exact && state.incomplete.is_none() =>
             {
-                let compared = self.comparisons.doubt(vault, &mut relief).await;
+                let compared = self.comparisons.doubt(vault, &mut fallback).await;
                 compared.unwrap_or_else(|error| Some(format!("cannot be compared ({error})")))?
             }
             _ => "its newest snapshot is damaged".to_owned(),
@@ -257,13 +259,13 @@ impl ReliefChains {
     }
 }
 
-fn has_uncommitted_body(chain: &MarkedRelief, relief: &Vault) -> bool {
-    chain.bodies.iter().any(|body| !relief.chain().state().objects().contains_key(body))
+fn has_uncommitted_body(chain: &MarkedFallback, fallback: &Vault) -> bool {
+    chain.bodies.iter().any(|body| !fallback.chain().state().objects().contains_key(body))
 }
 
 fn is_locked(error: &OpenError) -> bool {
     let OpenError::Vault(VaultError::Chain(ChainError::Keys(keys))) = error else { return false };
-    matches!(keys, AccessError::Locked { .. }) && !keys.is_key_service()
+    matches!(keys, AccessError::Locked { .. }) && !keys.is_kms()
 }
 
 #[cfg(test)]
@@ -278,9 +280,9 @@ mod tests {
         };
         let alarm = |count: u8| {
             let locked = (1..=count).map(chain).collect();
-            ReliefChains { locked, ..ReliefChains::default() }.alarm().map(|alarm| alarm.text)
+            FallbackChains { locked, ..FallbackChains::default() }.alarm().map(|alarm| alarm.text)
         };
-        assert_eq!((ReliefChains::default().alarm(), alarm(0)), (None, None));
+        assert_eq!((FallbackChains::default().alarm(), alarm(0)), (None, None));
         let one = alarm(1).unwrap();
         assert!(one.starts_with("1 fallback chain is opened by the recovery key alone"), "{one}");
         let five = alarm(5).unwrap();

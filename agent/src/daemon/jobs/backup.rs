@@ -1,8 +1,8 @@
-//! The backup round as a job: runs it, with or without the key service, and records the result in
+//! The backup as a job: runs it, with or without the KMS, and records the result in
 //! the metrics, the log and the state.
 
-use super::relief_check::LaterRound;
-use super::{JobResult, RoundRequest, Worker};
+use super::fallback_check::LaterBackup;
+use super::{BackupRequest, JobResult, Worker};
 use crate::config::sandbox;
 use crate::daemon::cycle::{Ending, Job};
 use crate::etcd::contested::Side;
@@ -12,7 +12,7 @@ use crate::report::health::keeps_schedule;
 use crate::report::metrics::{gauge, seconds};
 use crate::report::problems::{Alarm, Kind};
 use crate::report::state::{RecordVerdict, SnapshotMark};
-use crate::snapshot::{Cause, MemberSnapshot, Round, RoundError, RoundReport};
+use crate::snapshot::{Backup, BackupError, BackupReport, Cause, MemberSnapshot};
 use crate::stores::findings;
 use crate::vaults::damage::{self, DamagedObject};
 use holdfast_policies::health::{Check, Observation, Stamp, Subject};
@@ -21,19 +21,19 @@ use holdfast_vault::vault::Vault;
 
 impl Worker {
     #[holdfast_vault::boxed(?Send)]
-    pub(super) async fn round(&mut self) -> JobResult {
+    pub(super) async fn backup(&mut self) -> JobResult {
         let now_ms = self.context.env.clock.now_ms();
         self.context.shared.lock().state.last_started_ms = now_ms;
         self.context.metrics.read_certificates(&self.context.config.etcd);
         let owner = self.context.vault.clone();
-        let report = match owner.lend(async |vault| self.round_with_keys(vault, now_ms).await).await
-        {
-            Err(error) => match error.key_service() {
-                Some(away) => self.round_without_key_service(&away, now_ms).await,
-                None => Err(error),
-            },
-            done => done,
-        };
+        let report =
+            match owner.lend(async |vault| self.backup_with_keys(vault, now_ms).await).await {
+                Err(error) => match error.kms_error() {
+                    Some(away) => self.backup_without_kms(&away, now_ms).await,
+                    None => Err(error),
+                },
+                done => done,
+            };
         let unrecorded = match &report {
             Err(error) if !error.is_etcd() => None,
             _ => self.record_node().await,
@@ -45,10 +45,10 @@ impl Worker {
                 let found = Stamp::time(self.context.env.clock.now_ms());
                 let lost = report.lost.iter().map(|id| DamagedObject::new(*id, why, found));
                 self.add_damage(lost);
-                self.round_done(report, now_ms)
+                self.backup_done(report, now_ms)
             }
             Err(error) => {
-                if let RoundError::Verify(error) = &error
+                if let BackupError::Verify(error) = &error
                     && let Some(number) = error.damaged_snapshot()
                     && let Some(mut vault) = owner.last_read()
                 {
@@ -60,23 +60,23 @@ impl Worker {
                     }
                 }
                 if error.is_full() && self.context.config.prune.enabled {
-                    // A prune normally follows a completed round, but a full store lets no round
+                    // A prune normally follows a completed backup, but a full store lets no backup
                     // complete.
                     self.prune().await;
                 }
-                self.round_failed(&error)
+                self.backup_failed(&error)
             }
         }
     }
 
-    /// Runs a round into the cluster's own chain. Then adds the wraps that are missing since the
-    /// key service was away, and checks the relief chains of earlier processes.
+    /// Runs a backup into the cluster's own chain. Then adds the wraps that are missing since the
+    /// KMS was away, and checks the fallback chains of earlier processes.
     #[holdfast_vault::boxed(?Send)]
-    async fn round_with_keys(
+    async fn backup_with_keys(
         &mut self,
         vault: &mut Vault,
         now_ms: i64,
-    ) -> Result<RoundReport, RoundError> {
+    ) -> Result<BackupReport, BackupError> {
         let context = self.context.clone();
         vault.refresh().await?;
         context.shared.note_store("reading", false);
@@ -86,25 +86,25 @@ impl Worker {
             tracing::warn!(%error, "Cannot read what drills and other agents have found.");
         }
         // Also on standby, because a prune or a pack may follow.
-        context.vault.ensure_readable(vault).await.map_err(RoundError::of_opening)?;
+        context.vault.ensure_readable(vault).await.map_err(BackupError::of_opening)?;
         if let Some(report) = self.left_to_active_agent(vault) {
             return Ok(report);
         }
-        let takes_over = self.request == Some(RoundRequest::TakeOver);
-        let is_for_reclaim = self.request == Some(RoundRequest::Reclaim);
+        let takes_over = self.request == Some(BackupRequest::TakeOver);
+        let is_for_reclaim = self.request == Some(BackupRequest::Reclaim);
         if self.request.is_some() {
             self.keyless.earlier.expire();
         }
         let listing = self.keyless.earlier.list(vault, now_ms).await;
         let state = self.mark_unverified(vault);
         let Worker { context, keyless, link, checksums, .. } = self;
-        let mut round = Round::new(context, link, checksums, state, now_ms);
-        round.takes_over = takes_over;
-        round.is_for_reclaim = is_for_reclaim;
-        let lineage = vault.head().lineage.clone();
-        let mut report = run_or_store_waiting(&round, vault, keyless.waiting.as_ref()).await?;
-        // A take-over that has begun a lineage, as after a recovery, answers no second question.
-        let takes_over = takes_over && (lineage.is_none() || vault.head().lineage == lineage);
+        let mut backup = Backup::new(context, link, checksums, state, now_ms);
+        backup.takes_over = takes_over;
+        backup.is_for_reclaim = is_for_reclaim;
+        let timeline = vault.head().timeline.clone();
+        let mut report = run_or_store_waiting(&backup, vault, keyless.waiting.as_ref()).await?;
+        // A take-over that has begun a timeline, as after a recovery, answers no second question.
+        let takes_over = takes_over && (timeline.is_none() || vault.head().timeline == timeline);
         // A stream that has waited may be older than a fallback chain.
         let is_confirmed = report.is_confirmed && keyless.waiting.is_none();
         report.fall_short(Cause::Policy, context.config.window_problem(vault));
@@ -113,8 +113,8 @@ impl Worker {
         context.metrics.waiting.set(0.0);
         self.clear_unverified();
         report.alarms.extend(self.rewrap_open_vaults(vault).await);
-        let round = LaterRound { report: &mut report, is_confirmed, takes_over };
-        self.check_relief_chains(vault, listing, Some(round)).await;
+        let backup = LaterBackup { report: &mut report, is_confirmed, takes_over };
+        self.check_fallback_chains(vault, listing, Some(backup)).await;
         report.alarms.extend(self.keyless.earlier.alarms());
         let (agent, at) = (self.context.shared.lock().state.agent_id, Stamp::time(now_ms));
         let passed =
@@ -124,8 +124,8 @@ impl Worker {
     }
 
     /// An agent on standby takes no snapshot as long as the active one keeps the schedule. Only
-    /// a round of its own ends its alarms.
-    fn left_to_active_agent(&self, vault: &Vault) -> Option<RoundReport> {
+    /// a backup of its own ends its alarms.
+    fn left_to_active_agent(&self, vault: &Vault) -> Option<BackupReport> {
         let has_problems = {
             let current = self.context.shared.lock();
             !current.damaged.is_empty()
@@ -147,10 +147,10 @@ impl Worker {
             .latest()
             .filter(|entry| keeps_schedule(entry.taken_ms, &rounds, now))
             .cloned();
-        entry.map(|entry| RoundReport { entry, ..RoundReport::default() })
+        entry.map(|entry| BackupReport { entry, ..BackupReport::default() })
     }
 
-    fn round_done(&self, mut report: RoundReport, now_ms: i64) -> JobResult {
+    fn backup_done(&self, mut report: BackupReport, now_ms: i64) -> JobResult {
         let shared = &self.context.shared;
         let mut loss = shared.lock().state.problems.causes(Kind::SuspectedLoss, "").to_vec();
         loss.retain(|text| report.alarms.iter().all(|alarm| alarm.text != *text));
@@ -212,11 +212,11 @@ impl Worker {
         let needs_recovery_key =
             report.alarms.iter().any(|alarm| alarm.kind == Kind::RecoveryKeyOnly);
         let ending = if needs_recovery_key { Ending::RecoveryKeyOnly } else { Ending::Done };
-        JobResult { job: Job::Round, ending, report: Some(report), error: None }
+        JobResult { job: Job::Backup, ending, report: Some(report), error: None }
     }
 
-    fn round_failed(&mut self, error: &RoundError) -> JobResult {
-        self.round_failure = failure::of_round(error).unwrap_or(Failure::Other);
+    fn backup_failed(&mut self, error: &BackupError) -> JobResult {
+        self.backup_failure = failure::of_backup(error).unwrap_or(Failure::Other);
         let metrics = &self.context.metrics;
         let text = sandbox::explain(error.to_string());
         metrics.failures_in_a_row.set(metrics.failures_in_a_row.get().saturating_add(1));
@@ -224,11 +224,11 @@ impl Worker {
         tracing::error!(kind = error.kind(), error = text, "Round failed.");
         let without_keys = matches!(
             error,
-            RoundError::Waiting { .. }
-                | RoundError::NothingStored { .. }
-                | RoundError::ReliefWaits { .. }
+            BackupError::Waiting { .. }
+                | BackupError::NothingStored { .. }
+                | BackupError::FallbackWaits { .. }
         );
-        if without_keys || error.key_service().is_some() {
+        if without_keys || error.kms_error().is_some() {
             self.context.shared.note_kms(true);
         }
         let mut current = self.context.shared.lock();
@@ -244,23 +244,23 @@ impl Worker {
         // Counted last, so that everything else is up to date for a reader that waits for the
         // count.
         metrics.failed("round", error.kind());
-        JobResult { job: Job::Round, ending: Ending::Failed, report: None, error: Some(text) }
+        JobResult { job: Job::Backup, ending: Ending::Failed, report: None, error: Some(text) }
     }
 }
 
-/// Runs a round. If etcd gives no snapshot, the one that waits in the spool is stored instead.
+/// Runs a backup. If etcd gives no snapshot, the one that waits in the spool is stored instead.
 pub(super) async fn run_or_store_waiting(
-    round: &Round<'_>,
+    backup: &Backup<'_>,
     vault: &mut Vault,
     waiting: Option<&MemberSnapshot>,
-) -> Result<RoundReport, RoundError> {
-    match (round.run(vault).await, waiting) {
+) -> Result<BackupReport, BackupError> {
+    match (backup.run(vault).await, waiting) {
         (Err(error), Some(waiting)) if error.is_etcd() => {
             tracing::warn!(
                 %error,
                 "etcd gives no snapshot; storing the one that waits in the spool."
             );
-            round.run_with(vault, waiting).await
+            backup.run_with(vault, waiting).await
         }
         (done, _) => done,
     }
@@ -273,7 +273,7 @@ mod tests {
     use jiff::Timestamp;
 
     #[test]
-    fn a_missed_round_and_a_snapshot_from_the_future_do_not_keep_the_schedule() {
+    fn a_missed_backup_and_a_snapshot_from_the_future_do_not_keep_the_schedule() {
         let hourly = ScheduleConfig::default();
         let (rounds, now) = (
             hourly.rounds.schedule(&hourly.time_zone),

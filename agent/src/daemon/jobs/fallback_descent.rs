@@ -1,4 +1,4 @@
-//! Compares a relief chain with the cluster's own chain, record by record.
+//! Compares a fallback chain with the cluster's own chain, record by record.
 
 use crate::vaults::candidates::Failure;
 use holdfast_core::buckets::{AUTH, AUTH_ROLES, AUTH_USERS};
@@ -21,22 +21,22 @@ impl Comparisons {
     /// More results are not kept.
     const LIMIT: usize = 4096;
 
-    /// Why the vault's newest snapshot may not continue the newest of `relief`; `None`: it does.
+    /// Why the vault's newest snapshot may not continue the newest of `fallback`; `None`: it does.
     #[holdfast_vault::boxed(?Send)]
     pub(super) async fn doubt(
         &mut self,
         vault: &mut Vault,
-        relief: &mut Vault,
+        fallback: &mut Vault,
     ) -> Result<Option<String>, Failure> {
         let latest = |vault: &Vault| vault.chain().catalogue().latest().cloned();
-        let (newest, end) = latest(vault).zip(latest(relief)).ok_or("there is no snapshot")?;
+        let (newest, end) = latest(vault).zip(latest(fallback)).ok_or("there is no snapshot")?;
         if newest.revision < end.revision {
             return Ok(Some(format!("the cluster is at revision {}", newest.revision)));
         }
-        let earlier = relief.reader(end.number).await?;
+        let earlier = fallback.reader(end.number).await?;
         // Compactions have removed the least from the first snapshot that has reached the chain.
         let first = (vault.chain().catalogue().entries())
-            .find(|entry| entry.lineage_id == newest.lineage_id && entry.revision >= end.revision)
+            .find(|entry| entry.timeline_id == newest.timeline_id && entry.revision >= end.revision)
             .map_or(newest.number, |entry| entry.number);
         if !has_same_users(&vault.reader(newest.number).await?, &earlier, &USERS)
             && !vault

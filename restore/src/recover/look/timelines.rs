@@ -13,7 +13,7 @@ use crate::read::state::StateReader;
 use crate::recover::contents::Contents;
 use crate::recover::{RecoverError, failed};
 
-/// The most lineages that are looked at.
+/// The most timelines that are looked at.
 const MOST: usize = 16;
 
 /// The caveats of the vault's state. They count only if that state is what gets restored.
@@ -36,11 +36,11 @@ impl StateCaveats {
     }
 }
 
-/// The last snapshot of each lineage with its facts, newest first. One that cannot be read
+/// The last snapshot of each timeline with its facts, newest first. One that cannot be read
 /// is left out.
 pub(crate) async fn last_snapshots(vault: &mut Vault) -> Vec<(u64, Facts)> {
     let entries = vault.chain().catalogue().entries();
-    let last = BTreeMap::from_iter(entries.map(|it| (it.lineage_id.clone(), it.number)));
+    let last = BTreeMap::from_iter(entries.map(|it| (it.timeline_id.clone(), it.number)));
     let mut all = Vec::new();
     for number in BTreeSet::from_iter(last.into_values()).into_iter().rev().take(MOST) {
         all.extend(vault.reader(number).await.map(|it| (number, it.facts())));
@@ -105,9 +105,9 @@ async fn before_emptied(
         let points = Points::find(vault.chain()).await.map_err(failed)?;
         let Some(entry) = vault.chain().catalogue().get(number) else { continue };
         let own =
-            points.restorable.intervals().into_iter().filter(|it| it.lineage == entry.lineage_id);
+            points.restorable.intervals().into_iter().filter(|it| it.timeline == entry.timeline_id);
         let last = own.map(|it| it.last).max().unwrap_or(entry.revision);
-        return points.at_revision(last, Some(&entry.lineage_id)).await.map(Some).map_err(failed);
+        return points.at_revision(last, Some(&entry.timeline_id)).await.map(Some).map_err(failed);
     }
     Ok(None)
 }

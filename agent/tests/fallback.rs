@@ -1,4 +1,4 @@
-//! Tests of agents that start while the key service is away: what they store, and the alarm until
+//! Tests of agents that start while the KMS is away: what they store, and the alarm until
 //! somebody runs a rewrap with the recovery key.
 
 use crate::support::fake::{Fake, Fault};
@@ -10,12 +10,12 @@ use holdfast_agent::daemon::cycle::Job;
 use holdfast_agent::daemon::jobs::Worker;
 use holdfast_agent::daemon::run::{Parts, RunEnd, once};
 use holdfast_agent::report::state::AgentState;
+use holdfast_vault::fallback::fallbacks;
 use holdfast_vault::format::SystemEntropy;
 use holdfast_vault::init::VaultOptions;
 use holdfast_vault::keys::{
-    KeyService, KmsConfig, Providers, RecoveryKey, Sealing, parse_encryption_config,
+    KmsConfig, KmsService, Providers, RecoveryKey, Sealing, parse_encryption_config,
 };
-use holdfast_vault::relief::reliefs;
 use holdfast_vault::vault::Vault;
 use holdfast_vault::{Store, StoreOptions};
 use std::path::PathBuf;
@@ -26,7 +26,7 @@ use tokio::sync::mpsc;
 
 const ALONE: &str = "opened by the recovery key alone";
 
-/// A vault that a key service and a recovery key open, and a member.
+/// A vault that a KMS and a recovery key open, and a member.
 struct Place {
     site: Site,
     service: Arc<Kms>,
@@ -53,7 +53,7 @@ impl Place {
 
     fn providers(&self) -> Providers {
         let config = parse_encryption_config(KMS).unwrap();
-        let service = &mut |_: &KmsConfig| self.service.clone() as Arc<dyn KeyService>;
+        let service = &mut |_: &KmsConfig| self.service.clone() as Arc<dyn KmsService>;
         let providers = Providers::from_config(&config, Sealing::Required, service);
         providers.with_recipient(Some(self.recovery_key.recipient()))
     }
@@ -75,11 +75,11 @@ impl Place {
         Parts::new(Arc::new(move |_: &KmsConfig| service.clone()))
     }
 
-    /// Runs one round in a process of its own; gives its alarms or its error.
+    /// Runs one backup in a process of its own; gives its alarms or its error.
     async fn once(&self) -> Result<Vec<String>, String> {
         let (_terminate, signals) = mpsc::channel(1);
         match once(self.config(), self.parts(), signals).await {
-            Ok(RunEnd::Round(report)) => {
+            Ok(RunEnd::Backup(report)) => {
                 Ok(report.alarms.into_iter().map(|alarm| alarm.text).collect())
             }
             other => Err(other.unwrap_err().to_string()),
@@ -98,7 +98,7 @@ impl Place {
     }
 }
 
-/// The alarms about relief chains that only the recovery key opens.
+/// The alarms about fallback chains that only the recovery key opens.
 fn locked_chains(alarms: &[String]) -> Vec<&str> {
     alarms.iter().map(String::as_str).filter(|alarm| alarm.contains(ALONE)).collect()
 }
@@ -107,10 +107,10 @@ fn texts(state: &AgentState) -> Vec<String> {
     state.problems.alarms().map(|alarm| alarm.text).collect()
 }
 
-/// Without the pause, every start of an agent while the key service is away would store another
+/// Without the pause, every start of an agent while the KMS is away would store another
 /// whole copy of the database.
 #[tokio::test(flavor = "multi_thread")]
-async fn restarts_without_the_key_service_begin_one_relief_chain_an_hour() {
+async fn restarts_without_the_kms_begin_one_fallback_chain_an_hour() {
     let place = Place::new().await;
     place.once().await.unwrap();
     place.service.is_down.store(true, Ordering::Relaxed);
@@ -132,24 +132,24 @@ async fn restarts_without_the_key_service_begin_one_relief_chain_an_hour() {
     );
     // A daemon keeps a stream in the spool meanwhile.
     let (mut worker, context) = place.worker();
-    let error = worker.run(Job::Round).await.error.unwrap();
+    let error = worker.run(Job::Backup).await.error.unwrap();
     assert!(error.contains("waits in the spool in"), "{error}");
     assert!(context.metrics.waiting.get() > 1e9);
     assert_eq!(files(&place.site.path("vault")), stored, "nothing was stored");
 
-    // An hour later the waiting stream goes into a relief chain of its own.
+    // An hour later the waiting stream goes into a fallback chain of its own.
     let hour_ago = SystemTime::now() - Duration::from_secs(3600);
     let file = std::fs::File::options().write(true).open(&first[0]).unwrap();
     file.set_modified(hour_ago).unwrap();
     let (mut later, context) = place.worker();
-    assert_eq!(later.run(Job::Round).await.error, None);
+    assert_eq!(later.run(Job::Backup).await.error, None);
     assert_eq!((place.chains().len(), context.metrics.waiting.get()), (2, 0.0));
 }
 
 /// Without the alarm, nobody would notice that some snapshots can only be opened with the recovery
 /// key.
 #[tokio::test(flavor = "multi_thread")]
-async fn locked_relief_chains_are_an_alarm_until_a_rewrap() {
+async fn locked_fallback_chains_are_an_alarm_until_a_rewrap() {
     let place = Place::new().await;
     place.service.is_down.store(true, Ordering::Relaxed);
     for _ in 0..2 {
@@ -174,24 +174,24 @@ async fn locked_relief_chains_are_an_alarm_until_a_rewrap() {
         let alarms = locked_chains(&texts(&current.state)).join("; ");
         (context.metrics.recovery_only_chains.get(), alarms)
     };
-    worker.run(Job::Round).await;
+    worker.run(Job::Backup).await;
     assert_eq!(shown(), (2, locked[0].to_owned()));
-    // A round does not list the chains again; a LIST would find nothing now.
+    // A backup does not list the chains again; a LIST would find nothing now.
     let (folder, elsewhere) = (place.site.path("vault/relief"), place.site.path("relief"));
     std::fs::rename(&folder, &elsewhere).unwrap();
-    worker.run(Job::Round).await;
+    worker.run(Job::Backup).await;
     assert_eq!(shown(), (2, locked[0].to_owned()));
     std::fs::rename(&elsewhere, &folder).unwrap();
 
     // A rewrap with the recovery key.
     for (left, says) in [(1, "1 fallback chain is"), (0, "")] {
-        let relief = reliefs(&place.store()).await.unwrap()[left].cluster;
+        let fallback = fallbacks(&place.store()).await.unwrap()[left].cluster;
         let recovery_key = RecoveryKey::parse(&place.recovery_key.to_text()).unwrap();
         let options = VaultOptions::new(place.providers().with_recovery_key(recovery_key));
-        let options = VaultOptions { cluster: Some(relief), ..options };
+        let options = VaultOptions { cluster: Some(fallback), ..options };
         let mut vault = Vault::open(place.store(), options).await.unwrap();
         assert_eq!(vault.rewrap().await.unwrap().rewrapped, 2);
-        let job = if left > 0 { Job::Round } else { Job::Rewrap };
+        let job = if left > 0 { Job::Backup } else { Job::Rewrap };
         worker.run(job).await;
         let (metric, alarm) = shown();
         assert_eq!(metric, i64::try_from(left).unwrap());

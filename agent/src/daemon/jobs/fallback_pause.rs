@@ -1,22 +1,22 @@
-//! Whether another relief chain may begin.
+//! Whether another fallback chain may begin.
 //!
-//! A process that starts cannot continue an old relief chain, because only the recovery key opens
+//! A process that starts cannot continue an old fallback chain, because only the recovery key opens
 //! it, and its own chain begins with a whole copy of the database. The pause between two chains
 //! keeps the vault from gaining more than one such copy an hour, however often agents start while
-//! the key service is away.
+//! the KMS is away.
 
 use super::Worker;
 use crate::vaults::{self, OpenError};
-use holdfast_vault::relief::ListedRelief;
+use holdfast_vault::fallback::ListedFallback;
 use jiff::Timestamp;
 
-/// The shortest time between two new relief chains: an hour, less what an hourly job may come
+/// The shortest time between two new fallback chains: an hour, less what an hourly job may come
 /// early.
 const PAUSE_MS: i64 = 55 * 60_000;
 /// The same after a chain that never got a snapshot, because its process ended early.
 const UNFINISHED_PAUSE_MS: i64 = 10 * 60_000;
 
-/// Why another relief chain may not begin yet.
+/// Why another fallback chain may not begin yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Wait {
     /// When it may begin, milliseconds since 1970.
@@ -25,9 +25,9 @@ pub(super) struct Wait {
     pub why: String,
 }
 
-/// Whether another relief chain must wait; `None`: it may begin.
-pub(super) fn must_wait(begun: &[ListedRelief], now_ms: i64) -> Option<Wait> {
-    let until = |one: &ListedRelief| {
+/// Whether another fallback chain must wait; `None`: it may begin.
+pub(super) fn must_wait(begun: &[ListedFallback], now_ms: i64) -> Option<Wait> {
+    let until = |one: &ListedFallback| {
         let pause_ms = if one.holds_snapshot { PAUSE_MS } else { UNFINISHED_PAUSE_MS };
         // A time far in the future means that the clocks differ, so the chain's age is unknown.
         let is_ahead = one.begun_ms.saturating_sub(now_ms) > pause_ms;
@@ -55,17 +55,21 @@ pub(super) fn must_wait(begun: &[ListedRelief], now_ms: i64) -> Option<Wait> {
 }
 
 impl Worker {
-    /// Whether it is too early to begin another relief chain.
-    pub(super) async fn relief_waits(&mut self, now_ms: i64) -> Result<Option<Wait>, OpenError> {
+    /// Whether it is too early to begin another fallback chain.
+    pub(super) async fn fallback_waits(&mut self, now_ms: i64) -> Result<Option<Wait>, OpenError> {
         let left_ms = |wait: &Wait| wait.until_ms.saturating_sub(now_ms);
         // The result is kept, so that not every attempt costs a LIST.
         let known = self.keyless.wait.as_ref();
         if known.is_none_or(|wait| !(1..=PAUSE_MS).contains(&left_ms(wait))) {
             let (config, env) = (&self.context.config, &self.context.env);
             let since_ms = now_ms.saturating_sub(PAUSE_MS);
-            let begun =
-                vaults::reliefs_since(config, env, self.context.vault.witness().as_ref(), since_ms)
-                    .await?;
+            let begun = vaults::fallbacks_since(
+                config,
+                env,
+                self.context.vault.witness().as_ref(),
+                since_ms,
+            )
+            .await?;
             self.keyless.wait = must_wait(&begun, now_ms);
         }
         Ok(self.keyless.wait.clone())
@@ -79,14 +83,14 @@ mod tests {
 
     const NOW_MS: i64 = 1_700_000_000_000;
 
-    fn begun(minutes_ago: i64, holds_snapshot: bool) -> ListedRelief {
+    fn begun(minutes_ago: i64, holds_snapshot: bool) -> ListedFallback {
         let cluster = ClusterId::from_bytes(&[7; 16]).unwrap();
-        ListedRelief { cluster, begun_ms: NOW_MS - minutes_ago * 60_000, holds_snapshot }
+        ListedFallback { cluster, begun_ms: NOW_MS - minutes_ago * 60_000, holds_snapshot }
     }
 
     #[test]
-    fn relief_chains_begin_at_most_once_an_hour() {
-        let minutes = |begun: &[ListedRelief]| {
+    fn fallback_chains_begin_at_most_once_an_hour() {
+        let minutes = |begun: &[ListedFallback]| {
             must_wait(begun, NOW_MS).map(|wait| (wait.until_ms - NOW_MS) / 60_000)
         };
         assert_eq!(minutes(&[]), None);

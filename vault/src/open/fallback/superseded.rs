@@ -1,10 +1,10 @@
-//! The marks that order relief chains and the cluster's own chain without a clock.
+//! The marks that order fallback chains and the cluster's own chain without a clock.
 //!
-//! A mark is the name `relief/<cluster>/<relief>-<bodies>-<snapshot>-<era>-<commit>-<sha256>`. It
+//! A mark is the name `relief/<cluster>/<fallback>-<bodies>-<snapshot>-<era>-<commit>-<sha256>`. It
 //! names both chains by their content, because a chain that loses commits uses their numbers again.
 //! So a mark holds for every copy of the two chains, and for nothing else.
 
-use super::{CONTENT, LIST_LIMIT, RELIEFS, Relief};
+use super::{CONTENT, FALLBACKS, Fallback, LIST_LIMIT};
 use crate::chain::access::sha256;
 use crate::chain::witness::Witness;
 use crate::chain::{Chain, ChainError, Names, newest_listed};
@@ -18,11 +18,11 @@ use std::collections::BTreeSet;
 /// How many chains are listed or read at the same time.
 pub const CHAINS_AT_ONCE: usize = 8;
 
-/// A relief chain as a listing shows it.
+/// A fallback chain as a listing shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MarkedRelief {
+pub struct MarkedFallback {
     /// The chain.
-    pub relief: Relief,
+    pub fallback: Fallback,
     /// The era of its newest commit.
     pub era: u64,
     /// The number of its newest commit; 0: it has none.
@@ -40,27 +40,27 @@ struct Mark {
     head: Witness,
 }
 
-/// The relief chains of a cluster.
+/// The fallback chains of a cluster.
 #[crate::boxed]
-pub async fn marked_reliefs(
+pub async fn marked_fallbacks(
     store: &Store,
     stands_for: ClusterId,
-) -> Result<Vec<MarkedRelief>, StoreError> {
+) -> Result<Vec<MarkedFallback>, StoreError> {
     let names = list(store, stands_for).await?;
-    let chains = Vec::from_iter(names.iter().filter_map(|name| Relief::of_name(name)));
-    let marked = |relief| MarkedRelief::read(store, relief, &names);
+    let chains = Vec::from_iter(names.iter().filter_map(|name| Fallback::of_name(name)));
+    let marked = |fallback| MarkedFallback::read(store, fallback, &names);
     stream::iter(chains).map(marked).buffered(CHAINS_AT_ONCE).try_collect().await
 }
 
 /// For each of the `chains`, whether this `snapshot` of the cluster's `own` chain supersedes it.
 #[crate::boxed]
-pub async fn are_superseded(chains: &[MarkedRelief], own: &Chain, snapshot: u64) -> Vec<bool> {
+pub async fn are_superseded(chains: &[MarkedFallback], own: &Chain, snapshot: u64) -> Vec<bool> {
     let checks = Vec::from_iter(chains.iter().map(|chain| chain.is_superseded(own, snapshot)));
     stream::iter(checks).buffered(CHAINS_AT_ONCE).collect().await
 }
 
 async fn list(store: &Store, stands_for: ClusterId) -> Result<Vec<String>, StoreError> {
-    let listed = store.list_all(&format!("{RELIEFS}/{stands_for}"), LIST_LIMIT).await?;
+    let listed = store.list_all(&format!("{FALLBACKS}/{stands_for}"), LIST_LIMIT).await?;
     Ok(listed.into_iter().map(|item| item.name).collect())
 }
 
@@ -110,14 +110,15 @@ async fn delete_stale(own: &Chain, store: &Store, names: Vec<String>) -> Result<
     Ok(())
 }
 
-impl MarkedRelief {
-    async fn read(store: &Store, relief: Relief, marks: &[String]) -> Result<Self, StoreError> {
-        let (era, newest_commit) = newest_listed(store, relief.cluster).await?.unwrap_or_default();
-        let names = Names::new(relief.cluster);
+impl MarkedFallback {
+    async fn read(store: &Store, fallback: Fallback, marks: &[String]) -> Result<Self, StoreError> {
+        let (era, newest_commit) =
+            newest_listed(store, fallback.cluster).await?.unwrap_or_default();
+        let names = Names::new(fallback.cluster);
         let listed = store.list_all(&names.objects(ObjectKind::Body), LIST_LIMIT).await?;
         let bodies = listed.iter().filter_map(|item| Some(names.parse_object(&item.name)?.1));
-        let mut chain = MarkedRelief {
-            relief,
+        let mut chain = MarkedFallback {
+            fallback,
             era,
             newest_commit,
             bodies: bodies.collect(),
@@ -125,13 +126,13 @@ impl MarkedRelief {
         };
         let prefix = chain.prefix();
         let own = marks.iter().filter(|name| name.starts_with(&prefix));
-        chain.marks = own.filter_map(|name| Mark::of_name(relief.stands_for, name)).collect();
+        chain.marks = own.filter_map(|name| Mark::of_name(fallback.stands_for, name)).collect();
         Ok(chain)
     }
 
     fn prefix(&self) -> String {
         let ids = self.bodies.iter().fold("bodies".to_owned(), |text, id| text + &id.to_string());
-        format!("{}-{}-", self.relief.name(), hex(&sha256(ids.as_bytes())[..16]))
+        format!("{}-{}-", self.fallback.name(), hex(&sha256(ids.as_bytes())[..16]))
     }
 
     fn name_of(&self, Mark { snapshot, head }: &Mark) -> String {
@@ -139,8 +140,8 @@ impl MarkedRelief {
     }
 
     /// Whether `other` is a copy of this chain that has no further snapshot.
-    pub fn includes(&self, other: &MarkedRelief) -> bool {
-        self.relief == other.relief && self.bodies.is_superset(&other.bodies)
+    pub fn includes(&self, other: &MarkedFallback) -> bool {
+        self.fallback == other.fallback && self.bodies.is_superset(&other.bodies)
     }
 
     /// Whether this `snapshot` of the cluster's `own` chain, or an earlier one, supersedes it.
