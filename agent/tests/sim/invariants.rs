@@ -86,12 +86,14 @@ impl World<'_> {
                 fault.outage(VAULT, node) == Some(Outage::Refuses)
                     && (at + RESUMES..at + lasts).contains(&now)
             };
+            let is_flaky = |fault: Fault| fault.outage(VAULT, node) == Some(Outage::Flaky);
             // A standby without a receiver of its own asks the store only every 15 minutes.
             let mut all = 0..self.nodes.len();
             let is_cut_off = (all.len() == 1
                 || all.all(|it| self.schedule.has_hooks(it) == (it == node)))
                 && process.started.elapsed().as_secs() > RESUMES
-                && self.schedule.steps.iter().any(is_refused);
+                && self.schedule.steps.iter().any(is_refused)
+                && self.schedule.is_quiet(now, RESUMES, is_flaky);
             if is_ok && !is_cut_off {
                 continue;
             }
