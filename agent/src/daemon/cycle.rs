@@ -481,7 +481,7 @@ fn due(
 }
 
 impl Job {
-    /// Its name in a sentence. Fields of the log and labels of metrics call a backup a backup.
+    /// Its name in a sentence. Fields of the log and labels of metrics call a backup `round`.
     pub(crate) fn noun(self) -> String {
         if self == Job::Backup { "backup".to_owned() } else { self.to_string() }
     }

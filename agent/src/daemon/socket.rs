@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! <stateDirectory>/agent.sock     mode 0600
-//!     request   one line of JSON   {"ask":"backup","vault":"s3://backups/prod"}
-//!     answer    one line of JSON   {"backup":{"snapshot":12,…}}  {"failed":"…"}  {"refused":"…"}
+//!     request   one line of JSON   {"ask":"round","vault":"s3://backups/prod"}
+//!     answer    one line of JSON   {"round":{"snapshot":12,…}}  {"failed":"…"}  {"refused":"…"}
 //! ```
 //!
 //! - Only users who may write the state directory can send requests.
