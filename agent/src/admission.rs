@@ -207,7 +207,7 @@ impl Facts<'_> {
     }
 
     fn log(&self, is_doubted: bool, is_compacted: bool, is_identified: bool) -> Rule<Admission> {
-        if !is_identified && !self.has_readable_snapshot()? {
+        if !is_identified && !self.knows_vault_cluster()? {
             return Err(Admission::Wait(Wait::Snapshot));
         }
         // A compaction hides a difference, so then the refusal of any agent counts.

@@ -188,10 +188,7 @@ async fn a_copy_needs_take_over_while_the_cluster_of_a_cron_job_shows_life() {
 /// state.
 #[tokio::test]
 async fn a_busy_copy_needs_take_over_also_if_snapshots_are_lost() {
-    const UNREADABLE: &str = "none of its snapshots can be read";
-    for (kept, bump, sign) in
-        [(1, "", "answers at"), (0, "", UNREADABLE), (0, " --bump none", UNREADABLE)]
-    {
+    for (kept, bump) in [(1, ""), (0, ""), (0, " --bump none")] {
         let production = Etcd::start(any_etcd()).await;
         let user = User::of(&production);
         write(&production.client(), [put("owner", "production", 0)]).await;
@@ -211,8 +208,40 @@ async fn a_busy_copy_needs_take_over_also_if_snapshots_are_lost() {
         }
         let (vault, keys) = (user.site.path("vault"), user.site.keys());
         let backup = format!("backup --to {} --keys {}", vault.display(), keys.display());
-        User::of(&staging).expect(&backup, 1, sign);
+        User::of(&staging).expect(&backup, 1, "answers at");
         user.expect(&format!("backup {TO}"), 0, "");
+    }
+}
+
+/// The copy is made with etcdutl, so it has no record of its restore.
+#[tokio::test]
+async fn the_newest_address_is_asked_also_if_its_snapshot_is_lost() {
+    for kept in [1, 0] {
+        let mut first = Etcd::start(any_etcd()).await;
+        let user = User::of(&first);
+        write(&first.client(), [put("owner", "production", 0)]).await;
+        user.expect(&format!("backup {TO} --init"), 0, "");
+        let earlier = Vec::from_iter(bodies(&user).into_iter().take(kept));
+        user.expect("ctl snapshot save copy.db", 0, "");
+        first.stop().await;
+
+        let moved =
+            Etcd::start_with(Options::new(any_etcd()).with_data_dir(&first.data_dir())).await;
+        let (vault, keys) = (user.site.path("vault"), user.site.keys());
+        let backup = format!("backup --to {} --keys {}", vault.display(), keys.display());
+        write(&moved.client(), [put("order", "1", 0)]).await;
+        User::of(&moved).expect(&backup, 0, "");
+        let lost = bodies(&user).into_iter().filter(|body| !earlier.contains(body));
+        lost.for_each(|body| fs::remove_file(body).unwrap());
+
+        user.expect("utl snapshot restore copy.db --data-dir staging", 0, "");
+        let data_dir = user.site.path("staging");
+        let staging = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data_dir)).await;
+        for _ in 0..20 {
+            write(&staging.client(), [put("test", "1", 0)]).await;
+        }
+        let sign = if kept == 0 { "nothing was stored".to_owned() } else { moved.endpoint() };
+        User::of(&staging).expect(&backup, 1, &sign);
     }
 }
 

@@ -200,7 +200,8 @@ impl<'a> Facts<'a> {
         Facts { state, head, newest, is_fallback, agent, answers }
     }
 
-    pub(super) fn has_readable_snapshot(&self) -> Rule<bool> {
+    /// Whether a snapshot can be read, or the head says which cluster the newest one is of.
+    pub(super) fn knows_vault_cluster(&self) -> Rule<bool> {
         Ok(*self.stored()? != proto::Facts::default())
     }
 

@@ -161,7 +161,7 @@ impl Facts<'_> {
     fn sign_of_predecessor(&self, source: &Source) -> Rule<Option<String>> {
         let Some(newest) = &self.newest else { return Ok(None) };
         let is_given_up = source.lost_after_ms == Some(newest.taken_ms);
-        if !self.has_readable_snapshot()? && (source.has_given_data || source.is_restored) {
+        if !self.knows_vault_cluster()? && (source.has_given_data || source.is_restored) {
             return Ok((!is_given_up).then(|| UNREADABLE.to_owned()));
         }
         // An empty etcd that was backed up by mistake has no claim to the vault.
@@ -194,7 +194,7 @@ impl Facts<'_> {
     pub(super) fn restored_beside(&self, source: &Source) -> Rule<Option<String>> {
         let both = source.moment.filter(|_| source.is_of_vault).zip(self.head.timeline.as_ref());
         let is_later = both.is_some_and(|((commit, _), timeline)| commit >= timeline.since_number);
-        Ok((is_later && !self.has_readable_snapshot()?)
+        Ok((is_later && !self.knows_vault_cluster()?)
             .then(|| "it was restored after the vault's timeline began".to_owned()))
     }
 }

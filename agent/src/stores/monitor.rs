@@ -125,7 +125,9 @@ impl<'a> Monitor<'a> {
         let usual = interval(self.context);
         let has_passed =
             verdict == Verdict::Sound && self.gap.lasted().is_zero() && !self.window.has_failed();
-        let pause = if has_passed { usual } else { self.pause.min(usual) };
+        // What is lost during an outage must show soon after it.
+        let longest = if verdict == Verdict::Unknown { usual / 5 } else { usual };
+        let pause = if has_passed { usual } else { self.pause.min(longest) };
         self.pause = if has_passed { FIRST_PAUSE } else { pause * 2 };
         self.due = Instant::now() + pause;
         verdict

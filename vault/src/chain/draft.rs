@@ -55,6 +55,8 @@ pub struct Draft {
     pub begins_packs: bool,
     /// The claim after this commit, if any; `None`: as in the head.
     pub claim: Option<Option<Claim>>,
+    /// The cluster that a new snapshot is of; `None`: as in the head.
+    pub source: Option<crate::proto::Facts>,
     /// The new floor; 0: as in the head.
     pub floor: u64,
     /// The epoch with which this writer takes over.
@@ -134,6 +136,7 @@ impl Draft {
             node_files: self.node_files.clone().or_else(|| head.node_files.clone()),
             packs_log: head.packs_log || self.begins_packs,
             claim: self.claim.clone().unwrap_or_else(|| head.claim.clone()),
+            source: self.source.clone().or_else(|| head.source.clone()),
             ..head.clone()
         }
     }

@@ -30,7 +30,7 @@ pub use walk::{Finding, LiveTotals, SourceItem, SourceRecord, WalkResult};
 use crate::chain::access::{Access, AccessError};
 use crate::chain::{Chain, ChainError};
 use crate::format::{ObjectId, OpenedBody, open_body};
-use crate::proto::{CatalogueEntry, ObjectKind, ObjectRef, Rev};
+use crate::proto::{CatalogueEntry, Facts, ObjectKind, ObjectRef, Rev};
 
 /// Why a snapshot could not be taken or read.
 #[derive(Debug, thiserror::Error)]
@@ -152,8 +152,9 @@ impl From<crate::format::FormatError> for SnapshotError {
 }
 
 impl super::vault::Vault {
-    /// The facts of the newest readable snapshot of the present timeline; empty if it has none.
-    pub async fn newest_facts(&self) -> Result<crate::proto::Facts, SnapshotError> {
+    /// The facts of the newest readable snapshot of the present timeline; empty if it has none. The
+    /// cluster's id, members and number of keys are those of the newest one, if the head has them.
+    pub async fn newest_facts(&self) -> Result<Facts, SnapshotError> {
         newest_facts(self.chain()).await
     }
 
@@ -162,24 +163,36 @@ impl super::vault::Vault {
     /// # Errors
     /// Its body cannot be read.
     #[crate::boxed]
-    pub async fn facts(
-        &self,
-        entry: &CatalogueEntry,
-    ) -> Result<crate::proto::Facts, SnapshotError> {
+    pub async fn facts(&self, entry: &CatalogueEntry) -> Result<Facts, SnapshotError> {
         Ok(read_body(self.chain(), entry).await?.body.facts.unwrap_or_default())
     }
 }
 
 #[crate::boxed]
-async fn newest_facts(chain: &Chain) -> Result<crate::proto::Facts, SnapshotError> {
+async fn newest_facts(chain: &Chain) -> Result<Facts, SnapshotError> {
     let timeline = chain.catalogue().latest().map(|latest| &latest.timeline_id);
+    let mut facts = Facts::default();
     for entry in chain.catalogue().entries().rev().filter(|it| Some(&it.timeline_id) == timeline) {
         match read_body(chain, entry).await {
             Err(error) if error.is_lost_or_unavailable() => {}
-            read => return Ok(read?.body.facts.unwrap_or_default()),
+            read => {
+                facts = read?.body.facts.unwrap_or_default();
+                break;
+            }
         }
     }
-    Ok(crate::proto::Facts::default())
+    Ok(match &chain.head().source {
+        Some(newest) => facts.with_cluster_of(newest),
+        None => facts,
+    })
+}
+
+impl Facts {
+    /// Takes the fields that say which cluster a snapshot is of, and where that serves.
+    fn with_cluster_of(self, other: &Facts) -> Facts {
+        let Facts { etcd_cluster_id, key_count, .. } = *other;
+        Facts { etcd_cluster_id, key_count, members: other.members.clone(), ..self }
+    }
 }
 
 /// A message's revision; (0, 0) if it has none.

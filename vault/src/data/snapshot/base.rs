@@ -22,7 +22,7 @@ pub struct Base {
     objects: BTreeSet<ObjectId>,
     /// The id of its body, if that is lost.
     lost: Option<ObjectId>,
-    /// If the body is lost, an earlier snapshot of the timeline tells it.
+    /// If the body is lost, the head or an earlier snapshot tells it.
     cluster_id: u64,
 }
 

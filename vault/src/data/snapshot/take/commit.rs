@@ -131,6 +131,7 @@ pub(super) async fn commit(
     let time_ms = access.clock().now_ms();
     draft.high_water = Some(HighWater { revision, raft_index: facts.raft_index, time_ms });
     draft.catalogue.insert = Some(entry.clone());
+    draft.source = Some(Facts::default().with_cluster_of(facts));
     if chain.head().timeline.as_ref() != Some(&timeline) {
         let fork = prepared.walk.counts.fork();
         draft.timeline = Some(Timeline { fork_revision: fork, ..timeline });
