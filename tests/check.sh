@@ -2,11 +2,13 @@
 # The stages of `make check`, a table of their results and times, the slowest tests, and the last lines of the stages that
 # failed. A stage that fails does not end the run.
 #
-#   tests/check.sh             the regular stages and one slow stage; tests for which any etcd will do run on one server
-#   tests/check.sh --all       all stages, and those tests on both servers
+#   tests/check.sh             the regular stages, one slow stage and a quarter of the long tests; tests for which any
+#                              etcd will do run on one server
+#   tests/check.sh --all       all stages and all tests, on both servers
 #   tests/check.sh STAGE...    `tools`, `build` and these
 #
-# SEED chooses the slow stage, the server and the inputs of the property tests; its default comes from the commit.
+# SEED chooses the slow stage, the long tests, the server and the inputs of the property tests; its default comes from
+# the commit.
 # A stage exits with 77 if this machine cannot run all of it. With CI set, that is a failure, except for `recovery`.
 # shellcheck disable=SC2317,SC2329  # the stages are called by their names
 set -uo pipefail
@@ -44,7 +46,7 @@ stage_test() { make test T=; }
 stage_lint() {
   # Clippy locks Cargo's folder, which would keep the tests from starting.
   while is_chosen test && [ ! -e "$logs/test.result" ] && ! grep -qs '^running [0-9]' "$logs/test"; do sleep 1; done
-  nice -n 19 make lint && nice -n 19 tests/conformance/test_run.py
+  make lint && tests/conformance/test_run.py
 }
 stage_upstream() { tests/run.sh upstream; }
 lifecycle() { "$programs/lifecycle" --holdfast "$HOLDFAST_BIN" "$@"; }
@@ -95,21 +97,26 @@ run() { # stage
   printf '%3d:%02d  %s\n' $(((SECONDS - began) / 60)) $(((SECONDS - began) % 60)) "$result" >"$logs/$1.result"
 }
 
-# Runs two stages at once, and prints the output of the second one afterwards. A pipeline does that; a background job
-# would ignore Ctrl-C.
-side_by_side() { # stage stage
-  is_chosen "$1" || { run "$2"; return; }
-  { run "$1" >&3 3>&- | run "$2" >"$logs/beside" </dev/null 3>&-; } 3>&1
+run_each() { # stage...
+  local stage
+  for stage in "$@"; do run "$stage"; done
+}
+
+# Runs the first stage beside the others, and prints their output afterwards. A pipeline does that; a background job would
+# ignore Ctrl-C.
+side_by_side() { # stage stage...
+  is_chosen "$1" || { run_each "${@:2}"; return; }
+  { run "$1" >&3 3>&- | run_each "${@:2}" >"$logs/beside" </dev/null 3>&-; } 3>&1
   cat "$logs/beside"
 }
 
 servers=(bundled upstream)
-unset HOLDFAST_ONE_SERVER
+unset HOLDFAST_ONE_SERVER HOLDFAST_TURN
 case "$*" in
   --all) set -- "${regular[@]}" "${slow[@]}" ;;
   '')
     set -- "${regular[@]}" "${slow[seed % ${#slow[@]}]}"
-    export HOLDFAST_ONE_SERVER=${servers[seed % 2]}
+    export HOLDFAST_ONE_SERVER=${servers[seed % 2]} HOLDFAST_TURN=$((seed / 2))
     ;;
 esac
 for stage in "$@"; do
@@ -125,8 +132,10 @@ trap 'exit 130' INT
 side_by_side build tools
 if [[ $(result build) = *passed && $(result tools) = *passed ]]; then
   side_by_side test lint
-  # Each of these keeps both processors busy, and has time limits.
-  for stage in upstream lifecycle salvage members appliance monitoring packages "${slow[@]}"; do run "$stage"; done
+  run upstream
+  # These wait for their servers much of the time.
+  side_by_side lifecycle salvage members appliance monitoring packages
+  run_each "${slow[@]}"
 fi
 
 printf '\ncheck: %d:%02d minutes, SEED=%s, server: %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$seed" "${HOLDFAST_ONE_SERVER:-both}"

@@ -144,7 +144,10 @@ with_cargo() {
   git archive HEAD | tar -C "$work/source" -x
   git -C "$work/source" add -A
   git -C "$work/source" -c user.name=test -c user.email=test@holdfast.invalid commit -qm source
-  "${install[@]}" --root "$work/git" --git "file://$work/source" holdfast
+  # With --git, Cargo ignores our flags, and would compile every dependency again. Our own crates have new paths.
+  local crate reuse=(--config .cargo/config.toml)
+  for crate in bolt policies vault; do reuse+=(--config "profile.dev.package.holdfast-$crate.opt-level=0"); done
+  "${install[@]}" "${reuse[@]}" --root "$work/git" --git "file://$work/source" holdfast
   "$work/git/bin/holdfast" --version
 }
 

@@ -9,6 +9,7 @@
 #
 # With HOLDFAST_ONE_SERVER=bundled or =upstream, the first run uses that server, and the second repeats with the other
 # server only the tests that depend on it (tests/peers/src/upstream.rs).
+# With HOLDFAST_TURN=NUMBER, both run only every fourth of the tests that tests/long.txt names. The number says which.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -65,7 +66,19 @@ run() { # log already_skipped arguments_of_the_tests...
   ((status == 0 && passed + ignored == listed)) || fail "failed; the output is in $log"
 }
 
+# The long tests whose turn it is not.
+waiting() {
+  [ -n "${HOLDFAST_TURN:-}" ] || return 0
+  local all words
+  all=$(list)
+  while read -r words; do
+    grep -qF "$words" <<<"$all" || fail "tests/long.txt: no test has this in its name: $words"
+  done <tests/long.txt
+  grep -Ff tests/long.txt <<<"$all" | LC_ALL=C sort | awk -v turn=$((HOLDFAST_TURN % 4)) 'NR % 4 != turn'
+}
+
 bundled() {
+  local skips
   rm -rf "$records"
   mkdir -p "$records"
   cargo_test --no-run
@@ -73,6 +86,9 @@ bundled() {
     echo "tests: HOLDFAST_BIN is set, so they run $HOLDFAST_BIN" >&2
   [ -n "$(list "$@")" ] || fail "no test has this in its name: $*"
   list --ignored "$@" >"$records/skipped"
+  waiting >"$records/waiting"
+  mapfile -t skips < <(sed 's/^/--skip=/' "$records/waiting")
+  sed 's/.*/skipped &: it has its turn in another run/' "$records/waiting"
   : >"$records/again"
   case $first_server in
     # Upstream's programs are hidden even if they are built, so that the result is the same on every machine.
@@ -80,7 +96,7 @@ bundled() {
     upstream) export HOLDFAST_UPSTREAM=1 ;;
     *) fail "HOLDFAST_ONE_SERVER is $first_server; it must be bundled or upstream" ;;
   esac
-  HOLDFAST_UPSTREAM_LIST=$records/again run "$records/bundled.log" 0 "$@"
+  HOLDFAST_UPSTREAM_LIST=$records/again run "$records/bundled.log" "${#skips[@]}" "$@" "${skips[@]}"
   [ "$(total passed "$records/bundled.log")" != 0 ] ||
     echo "tests: all were skipped; \`make test-upstream\` runs them, or \`make check-kube\`" >&2
 }
@@ -104,6 +120,8 @@ upstream() {
     need=$(sed -n "s/^test $name \.\.\. ignored, needs //p" "$records/reasons" | sort -u)
     if [[ $need = kube-apiserver && $name =~ ^(kube|objects):: ]]; then
       echo "skipped $name: \`make check-kube\` runs it"
+    elif grep -qxF "$name" "$records/waiting"; then
+      echo "skipped $name: it has its turn in another run"
     elif has "$need"; then
       names+=("$name")
       continue

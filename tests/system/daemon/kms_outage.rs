@@ -64,7 +64,12 @@ async fn a_full_etcd_is_freed() {
     for _ in 0..60 {
         let large =
             PutRequest { key: "large".into(), value: vec![7; 200_000], ..Default::default() };
-        eventually(async || client.kv().put(large.clone()).await).await;
+        eventually(async || {
+            // A small write waits for the room at less cost.
+            client.kv().put(PutRequest { key: "small".into(), ..Default::default() }).await?;
+            client.kv().put(large.clone()).await
+        })
+        .await;
     }
     agent.logged("Reclaimed space.").await;
 }
