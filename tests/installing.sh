@@ -135,7 +135,9 @@ upgrades() {
 with_cargo() {
   say "installing with cargo, from this directory and from its last commit"
   local built=${CARGO_TARGET_DIR:-$PWD/target}
-  local install=(cargo install --quiet --locked --debug --target-dir "$built")
+  # With --git, Cargo would ignore our flags, and compile every dependency again. Our own crates are compiled in any case.
+  local crate install=(cargo install --quiet --locked --debug --target-dir "$built" --config "$PWD/.cargo/config.toml")
+  for crate in bolt policies vault; do install+=(--config "profile.dev.package.holdfast-$crate.opt-level=0"); done
   "${install[@]}" --root "$work/path" --path .
   "$work/path/bin/holdfast" --version
   git rev-parse -q --verify HEAD >/dev/null || { say "SKIPPED --git: this is no repository"; skipped=yes; return; }
@@ -144,10 +146,7 @@ with_cargo() {
   git archive HEAD | tar -C "$work/source" -x
   git -C "$work/source" add -A
   git -C "$work/source" -c user.name=test -c user.email=test@holdfast.invalid commit -qm source
-  # With --git, Cargo ignores our flags, and would compile every dependency again. Our own crates have new paths.
-  local crate reuse=(--config .cargo/config.toml)
-  for crate in bolt policies vault; do reuse+=(--config "profile.dev.package.holdfast-$crate.opt-level=0"); done
-  "${install[@]}" "${reuse[@]}" --root "$work/git" --git "file://$work/source" holdfast
+  "${install[@]}" --root "$work/git" --git "file://$work/source" holdfast
   "$work/git/bin/holdfast" --version
 }
 
