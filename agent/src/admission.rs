@@ -42,8 +42,8 @@ pub(crate) enum Request<'a> {
         is_doubted: bool,
         /// etcd has compacted that revision.
         is_compacted: bool,
-        /// The log or a snapshot says which cluster the vault's timeline is of.
-        is_identified: bool,
+        /// The vault's timeline has a log to continue.
+        has_log: bool,
     },
     /// Free a full etcd without a person.
     Reclaim,
@@ -106,8 +106,8 @@ pub(crate) fn admit(facts: &Facts<'_>, request: Request<'_>) -> Admission {
             .map(|doubt| Admission::Continue { differs: None, doubt: Some(doubt) }),
         Request::Fork(source, reason) => facts.fork(source, reason),
         Request::Replace => facts.replace(),
-        Request::Log { is_doubted, is_compacted, is_identified } => {
-            facts.log(is_doubted, is_compacted, is_identified)
+        Request::Log { is_doubted, is_compacted, has_log } => {
+            facts.log(is_doubted, is_compacted, has_log)
         }
         Request::Reclaim => facts.reclaim(),
     };
@@ -146,6 +146,7 @@ impl Facts<'_> {
             differs.get_or_insert("its start cannot be compared with the vault".to_owned());
         }
         self.check_end_of_log()?;
+        self.check_same_id(source)?;
         let (compacted_end, mut doubt) = (*self.compacted_end()?, None);
         let mut found = self.restored_beside(source)?;
         if let Some(end) = compacted_end {
@@ -206,8 +207,8 @@ impl Facts<'_> {
         Ok(Admission::NewTimeline { reason, is_confirmed: false })
     }
 
-    fn log(&self, is_doubted: bool, is_compacted: bool, is_identified: bool) -> Rule<Admission> {
-        if !is_identified && !self.knows_vault_cluster()? {
+    fn log(&self, is_doubted: bool, is_compacted: bool, has_log: bool) -> Rule<Admission> {
+        if !has_log && !self.has_readable_snapshot()? {
             return Err(Admission::Wait(Wait::Snapshot));
         }
         // A compaction hides a difference, so then the refusal of any agent counts.

@@ -188,7 +188,10 @@ async fn a_copy_needs_take_over_while_the_cluster_of_a_cron_job_shows_life() {
 /// state.
 #[tokio::test]
 async fn a_busy_copy_needs_take_over_also_if_snapshots_are_lost() {
-    for (kept, bump) in [(1, ""), (0, ""), (0, " --bump none")] {
+    const UNREADABLE: &str = "none of its snapshots can be read";
+    for (kept, bump, sign) in
+        [(1, "", "answers at"), (0, "", UNREADABLE), (0, " --bump none", UNREADABLE)]
+    {
         let production = Etcd::start(any_etcd()).await;
         let user = User::of(&production);
         write(&production.client(), [put("owner", "production", 0)]).await;
@@ -208,7 +211,7 @@ async fn a_busy_copy_needs_take_over_also_if_snapshots_are_lost() {
         }
         let (vault, keys) = (user.site.path("vault"), user.site.keys());
         let backup = format!("backup --to {} --keys {}", vault.display(), keys.display());
-        User::of(&staging).expect(&backup, 1, "answers at");
+        User::of(&staging).expect(&backup, 1, sign);
         user.expect(&format!("backup {TO}"), 0, "");
     }
 }
@@ -243,6 +246,44 @@ async fn the_newest_address_is_asked_also_if_its_snapshot_is_lost() {
         let sign = if kept == 0 { "nothing was stored".to_owned() } else { moved.endpoint() };
         User::of(&staging).expect(&backup, 1, &sign);
     }
+}
+
+/// etcdutl gives a copy with the same peer URL and token the id of its source.
+#[tokio::test]
+async fn a_copy_with_the_same_cluster_id_needs_take_over_but_a_renamed_member_does_not() {
+    let mut production = Etcd::start(any_etcd()).await;
+    let user = User::of(&production);
+    let (vault, keys) = (user.site.path("vault"), user.site.keys());
+    let backup = format!("backup --to {} --keys {}", vault.display(), keys.display());
+    write(&production.client(), [put("owner", "production", 0)]).await;
+    user.expect(&format!("backup {TO} --init"), 0, "");
+    // Its old URL still leads to it, and each backup begins without a state.
+    let renamed = production.endpoint().replace("127.0.0.1", "localhost");
+    production.stop().await;
+    production.flags().push(format!("--advertise-client-urls={renamed}"));
+    production.boot().await;
+    write(&production.client(), [put("order", "1", 0)]).await;
+    User::of(&production).expect(&format!("{backup} --endpoints {renamed}"), 0, "");
+
+    user.expect("ctl snapshot save copy.db", 0, "");
+    let peer = production.peer_url();
+    let member = format!("--initial-cluster default={peer} --initial-advertise-peer-urls {peer}");
+    let token = format!("--initial-cluster-token {}", Options::new(any_etcd()).token);
+    user.expect(
+        &format!("utl snapshot restore copy.db --data-dir staging {member} {token}"),
+        0,
+        "",
+    );
+    let data_dir = user.site.path("staging");
+    let staging = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data_dir)).await;
+    for _ in 0..20 {
+        write(&staging.client(), [put("test", "1", 0)]).await;
+    }
+    let other = User::of(&staging);
+    other.expect(&backup, 1, "it has the same id");
+    production.kill().await;
+    other.expect(&backup, 1, "may only pause");
+    other.expect(&format!("{backup} --take-over"), 0, "");
 }
 
 /// The vault's cluster had the CA 0, and a second member. A copy is restored under the first one's

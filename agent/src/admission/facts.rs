@@ -200,9 +200,9 @@ impl<'a> Facts<'a> {
         Facts { state, head, newest, is_fallback, agent, answers }
     }
 
-    /// Whether a snapshot can be read, or the head says which cluster the newest one is of.
-    pub(super) fn knows_vault_cluster(&self) -> Rule<bool> {
-        Ok(*self.stored()? != proto::Facts::default())
+    /// Without one, only the cluster's id and members may be known.
+    pub(super) fn has_readable_snapshot(&self) -> Rule<bool> {
+        Ok(self.stored()?.revision != 0)
     }
 
     /// Whether the vault's timeline is known to be of a cluster with this one's id.

@@ -79,7 +79,8 @@ impl Dice {
     fn answers(&mut self, head: &Commit) -> Answers {
         let (etcd_cluster_id, key_count) =
             (self.pick([OWN, OTHER, OTHER]), self.pick([0, 100, 100]));
-        let stored = proto::Facts { etcd_cluster_id, key_count, ..proto::Facts::default() };
+        let stored =
+            proto::Facts { etcd_cluster_id, key_count, revision: 50, ..proto::Facts::default() };
         let occupant = self.pick([None, Some(OWN), Some(OTHER)]);
         let occupant = self.pick([Occupant::Closed, Occupant::Cluster(occupant)]);
         let old = Occupied { name: "old".to_owned(), url: "http://old".to_owned(), occupant };
@@ -129,6 +130,9 @@ impl Dice {
             revision_log: self
                 .coin()
                 .then(|| RevisionLog { epochs: vec![epoch], ..RevisionLog::default() }),
+            source: self
+                .coin()
+                .then(|| proto::Facts { etcd_cluster_id: OWN, ..proto::Facts::default() }),
             claim: self.rarely().then_some(claim),
             ..Commit::default()
         };
@@ -272,7 +276,7 @@ fn a_copy_gets_past_a_server_that_refuses_it_only_after_a_recovery_of_the_newest
 fn a_refused_cluster_writes_no_log() {
     for_all(|facts, _| {
         let was_refused = facts.state.was_refused(&facts.cluster().unwrap().mark);
-        let request = Request::Log { is_doubted: false, is_compacted: false, is_identified: true };
+        let request = Request::Log { is_doubted: false, is_compacted: false, has_log: true };
         assert_eq!(admit(facts, request) != CONTINUE, was_refused);
         was_refused
     });
@@ -293,7 +297,7 @@ fn the_log_and_reclaim_need_nothing_that_only_a_backup_knows() {
             ..Answers::default()
         };
         let facts = Facts { answers, head: facts.head.clone(), newest: None, ..*facts };
-        let log = Request::Log { is_doubted: true, is_compacted: true, is_identified: false };
+        let log = Request::Log { is_doubted: true, is_compacted: true, has_log: false };
         for answer in [admit(&facts, log), admit(&facts, Request::Reclaim)] {
             assert!(!matches!(answer, Admission::Ask(_) | Admission::Examine(_)), "{answer:?}");
         }

@@ -156,17 +156,16 @@ impl Facts<'_> {
         self.lease()?.clone().or_else(unknown)
     }
 
-    /// A sign of life of the cluster that has stored the vault's newest snapshot, if that has
-    /// another id. Unlike the log, these signs also show where only cron jobs write to the vault.
+    /// A sign of life of the cluster that has stored the vault's newest snapshot, if that is
+    /// another one. Unlike the log, these signs also show where only cron jobs write to the vault.
     fn sign_of_predecessor(&self, source: &Source) -> Rule<Option<String>> {
         let Some(newest) = &self.newest else { return Ok(None) };
-        let is_given_up = source.lost_after_ms == Some(newest.taken_ms);
-        if !self.knows_vault_cluster()? && (source.has_given_data || source.is_restored) {
-            return Ok((!is_given_up).then(|| UNREADABLE.to_owned()));
+        if !self.has_readable_snapshot()? && (source.has_given_data || source.is_restored) {
+            return Ok((!self.is_given_up(source)).then(|| UNREADABLE.to_owned()));
         }
         // An empty etcd that was backed up by mistake has no claim to the vault.
         let stored = self.stored()?;
-        if stored.key_count == 0 && !source.is_restored || !self.has_other_id()? {
+        if stored.key_count == 0 && !source.is_restored {
             return Ok(None);
         }
         // What this agent has stored itself shows no other writer. The restore may have read a
@@ -180,21 +179,49 @@ impl Facts<'_> {
                 "it took snapshot {number} at {time}, after this one was restored"
             )));
         }
+        match self.has_other_id()? {
+            true => self.answering_member(source, stored.etcd_cluster_id),
+            false => Ok(None),
+        }
+    }
+
+    /// etcd derives a cluster's id from its peer URLs and token, so a copy with their defaults has
+    /// the id of its source, and may look like a later state. It stays refused as a twin does.
+    pub(super) fn check_same_id(&self, source: &Source) -> Rule {
+        let own = self.cluster()?;
+        if self.head.source.as_ref().is_some_and(|it| it.etcd_cluster_id == own.id)
+            && !own.mark.is_cluster_of(self.state.followed.as_ref())
+            && source.is_linearizable
+            && !self.agent.takes_over
+            && let Some(sign) = self.answering_member(source, own.id)?
+        {
+            let reason = "it has the same id, but other members".to_owned();
+            return refuse(Refusal::StillWritten { sign, reason, is_twin: true });
+        }
+        Ok(())
+    }
+
+    fn answering_member(&self, source: &Source, cluster_id: u64) -> Rule<Option<String>> {
         let living = self.old_members()?.iter().find(|it| match it.occupant {
-            Occupant::Cluster(id) => id.is_none_or(|id| id == stored.etcd_cluster_id),
+            Occupant::Cluster(id) => id.is_none_or(|id| id == cluster_id),
             // That cluster with a new CA, or a new installation. Only an operator can tell.
-            Occupant::Closed => !is_given_up,
+            Occupant::Closed => !self.is_given_up(source),
         });
         Ok(living.map(|Occupied { name, url, .. }| {
             format!("its member {} answers at {}", name.escape_debug(), url.escape_debug())
         }))
     }
 
+    /// Whether the operator of a recovery has given up the cluster of the newest snapshot.
+    fn is_given_up(&self, source: &Source) -> bool {
+        self.newest.as_ref().is_some_and(|newest| source.lost_after_ms == Some(newest.taken_ms))
+    }
+
     /// Why a cluster cannot continue a timeline that has no snapshot left to compare it with.
     pub(super) fn restored_beside(&self, source: &Source) -> Rule<Option<String>> {
         let both = source.moment.filter(|_| source.is_of_vault).zip(self.head.timeline.as_ref());
         let is_later = both.is_some_and(|((commit, _), timeline)| commit >= timeline.since_number);
-        Ok((is_later && !self.knows_vault_cluster()?)
+        Ok((is_later && !self.has_readable_snapshot()?)
             .then(|| "it was restored after the vault's timeline began".to_owned()))
     }
 }

@@ -130,7 +130,7 @@ impl Log<'_> {
             }
         };
         self.close_settled_incident(&latest.timeline_id);
-        let request = Request::Log { is_doubted, is_compacted, is_identified: end.cluster_id != 0 };
+        let request = Request::Log { is_doubted, is_compacted, has_log: last.is_some() };
         if !self.is_admitted(vault, lease, request).await? {
             return Ok(None);
         }

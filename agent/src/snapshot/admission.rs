@@ -21,7 +21,7 @@ use holdfast_policies::duration::millis;
 use holdfast_restore::evidence::is_refused;
 use holdfast_restore::recover::leader::{self, Occupied};
 use holdfast_vault::Vault;
-use holdfast_vault::proto::Member;
+use holdfast_vault::proto;
 
 /// An admission that lets a backup go on.
 #[derive(Default)]
@@ -182,25 +182,36 @@ impl Backup<'_> {
                 answers.relation = Some(found.relation(vault, taken, fork).await?);
             }
             Examination::OldMembers => {
-                answers.old_members = Some(self.occupied(&stored.members, &taken.choice).await?);
+                let stored = facts.head.source.as_ref().unwrap_or(&stored);
+                answers.old_members = Some(self.old_members(stored, taken).await?);
             }
         }
         Ok(())
     }
 
-    /// What serves at these members' addresses, except at those of this cluster.
-    async fn occupied(
+    /// What serves at the addresses of the `stored` members, except at those of this cluster.
+    async fn old_members(
         &self,
-        members: &[Member],
-        own: &Choice,
+        stored: &proto::Facts,
+        taken: &MemberSnapshot,
     ) -> Result<Vec<Occupied>, BackupError> {
-        let login = client_config(&self.config.etcd)?;
+        let (login, choice) = (client_config(&self.config.etcd)?, &taken.choice);
         // A new client reads the certificates again, as those for the old addresses will.
-        let client = Client::lazy(login.at(&own.endpoint))?;
-        let own = Roster::ask(client.any(), false).await.map(|it| it.members);
-        let own = own.unwrap_or_default().into_iter().flat_map(|it| it.client_urls);
-        let own = Vec::from_iter(own.chain(self.config.etcd.endpoints.iter().cloned()));
-        Ok(leader::occupied(members, &own, &login).await)
+        let client = Client::lazy(login.at(&choice.endpoint))?;
+        let listed = Roster::ask(client.any(), false).await.map(|it| it.members);
+        let has_same_id = stored.etcd_cluster_id == choice.status.cluster_id;
+        let listed = if has_same_id { listed? } else { listed.unwrap_or_default() };
+        let mut own = Vec::from_iter(listed.into_iter().flat_map(|it| it.client_urls));
+        let mut members = stored.members.clone();
+        members.retain(|old| !has_same_id || !old.client_urls.iter().any(|url| own.contains(url)));
+        own.extend(self.config.etcd.endpoints.iter().cloned());
+        let mut others = Vec::new();
+        for found in leader::occupied(&members, &own, &login).await {
+            if !has_same_id || !leader::leads_to(&found.url, client.any(), &login).await? {
+                others.push(found);
+            }
+        }
+        Ok(others)
     }
 
     /// Keeps a refusal in the agent's state.

@@ -1,7 +1,7 @@
 //! Finds out whether a cluster still serves at the addresses that a backup records.
 
 use futures::future::join_all;
-use holdfast_api::client::{Client, ClientConfig, ClientError, Roster, Tls};
+use holdfast_api::client::{self, Client, ClientConfig, ClientError, Roster, Tls};
 use holdfast_api::etcdserverpb::{Member, StatusRequest};
 use holdfast_policies::outcome::{Caveat, Kind};
 use holdfast_vault::proto::Member as Recorded;
@@ -35,10 +35,9 @@ pub enum Occupant {
 }
 
 /// Asks the recorded members, except at the `own` client URLs. Members without a leader are left
-/// out. No password is sent, so any server certificate will do.
+/// out.
 pub async fn occupied(members: &[Recorded], own: &[String], login: &ClientConfig) -> Vec<Occupied> {
-    let tls = Tls { takes_any_server: true, ..login.tls.clone().unwrap_or_else(Tls::unverified) };
-    let login = ClientConfig { credentials: None, ..login.clone() }.with_tls(tls);
+    let login = without_password(login);
     let is_own = |url: &String| own.iter().any(|own| host_and_port(own) == host_and_port(url));
     let urls = members.iter().take(MOST_MEMBERS).flat_map(|member| {
         reachable_urls(member, members)
@@ -51,6 +50,31 @@ pub async fn occupied(members: &[Recorded], own: &[String], login: &ClientConfig
     };
     let asked = urls.filter(|(_, url)| !is_own(url)).map(ask);
     join_all(asked).await.into_iter().flatten().collect()
+}
+
+/// Whether a URL is shown to lead to the cluster of `own`: the revision there lies between two of
+/// its own.
+///
+/// # Errors
+/// `own` does not answer.
+pub async fn leads_to(
+    url: &str,
+    own: &client::Member,
+    login: &ClientConfig,
+) -> Result<bool, ClientError> {
+    let Ok(other) = Client::lazy(connection(&without_password(login), url)) else {
+        return Ok(false);
+    };
+    let before = own.linearizable_header().await?.revision;
+    let between = other.any().linearizable_header().await;
+    let after = own.linearizable_header().await?.revision;
+    Ok(between.is_ok_and(|header| (before..=after).contains(&header.revision)))
+}
+
+/// No password is sent, so any server certificate will do.
+fn without_password(login: &ClientConfig) -> ClientConfig {
+    let tls = Tls { takes_any_server: true, ..login.tls.clone().unwrap_or_else(Tls::unverified) };
+    ClientConfig { credentials: None, ..login.clone() }.with_tls(tls)
 }
 
 /// Whether two lists of URLs have a host and port in common.
