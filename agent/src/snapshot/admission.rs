@@ -200,8 +200,8 @@ impl Backup<'_> {
         let client = Client::lazy(login.at(&choice.endpoint))?;
         let listed = Roster::ask(client.any(), false).await.map(|it| it.members);
         let has_same_id = stored.etcd_cluster_id == choice.status.cluster_id;
-        let listed = if has_same_id { listed? } else { listed.unwrap_or_default() };
-        let mut own = Vec::from_iter(listed.into_iter().flat_map(|it| it.client_urls));
+        let own = listed.iter().flatten().flat_map(|it| it.client_urls.clone());
+        let mut own = Vec::from_iter(own);
         let mut members = stored.members.clone();
         members.retain(|old| !has_same_id || !old.client_urls.iter().any(|url| own.contains(url)));
         own.extend(self.config.etcd.endpoints.iter().cloned());
@@ -210,6 +210,10 @@ impl Backup<'_> {
             if !has_same_id || !leader::leads_to(&found.url, client.any(), &login).await? {
                 others.push(found);
             }
+        }
+        // Without the list, they may be this cluster's own members.
+        if has_same_id && !others.is_empty() {
+            listed?;
         }
         Ok(others)
     }
