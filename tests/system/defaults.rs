@@ -229,7 +229,7 @@ async fn the_newest_address_is_asked_also_if_its_snapshot_is_lost() {
         first.stop().await;
 
         let moved =
-            Etcd::start_with(Options::new(any_etcd()).with_data_dir(&first.data_dir())).await;
+            Etcd::start_with(Options::new(any_etcd()).with_data_dir(first.data_dir())).await;
         let (vault, keys) = (user.site.path("vault"), user.site.keys());
         let backup = format!("backup --to {} --keys {}", vault.display(), keys.display());
         write(&moved.client(), [put("order", "1", 0)]).await;

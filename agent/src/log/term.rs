@@ -94,10 +94,11 @@ impl Log<'_> {
         lease: &mut Lease,
     ) -> Result<Option<Recorder<'_>>, LogError> {
         vault.refresh().await?;
-        let is_doubted = has_other_writer(vault.head(), &self.context.shared.lock().state)
+        let state = self.context.shared.lock().state.clone();
+        let is_doubted = has_other_writer(vault.head(), &state)
             && self.silent_epoch.get() != vault.head().epoch
             && !self.renewals.borrow().is_recent();
-        if !is_doubted {
+        if !is_doubted && state.refused.is_none() {
             lease.keep();
         }
         let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
@@ -111,7 +112,6 @@ impl Log<'_> {
                 compact_revision > end.revision.max(latest.revision)
             }
             Continuity::Differs(reason) => {
-                lease.keep();
                 let leaving = async {
                     if self.link.incident().is_none_or(|open| open.left_timeline.is_none()) {
                         self.leave_timeline(latest.timeline_id.clone(), &reason).await;
@@ -134,6 +134,7 @@ impl Log<'_> {
         if !self.is_admitted(vault, lease, request).await? {
             return Ok(None);
         }
+        lease.keep();
         vault.chain().check_head().await?;
         // The log is worth more. The next backup fails for the same reason, which is an alarm.
         if let Err(error) = self.context.vault.ensure_readable(vault).await {

@@ -127,8 +127,7 @@ pub(super) async fn commit(
     if !chain.head().seeds.iter().any(|seed| seed.seed_id == keys.seed().seed_id) {
         draft.seeds = vec![keys.seed().clone()];
     }
-    let revision = facts.revision;
-    let time_ms = access.clock().now_ms();
+    let (revision, time_ms) = (facts.revision, access.clock().now_ms());
     draft.high_water = Some(HighWater { revision, raft_index: facts.raft_index, time_ms });
     draft.catalogue.insert = Some(entry.clone());
     draft.source = Some(Facts::default().with_cluster_of(facts));
