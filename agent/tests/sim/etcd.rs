@@ -142,7 +142,8 @@ impl Etcd {
     }
 
     pub(super) fn grant(&mut self, id: i64, ttl: i64) -> Result<i64, Status> {
-        let id = if id == 0 { self.disk.index.cast_signed() << 8 } else { id };
+        let id =
+            if id == 0 { (self.disk.index << 16 | self.disk.cluster_id).cast_signed() } else { id };
         if self.disk.is_full {
             return Err(Status::resource_exhausted("etcdserver: mvcc: database space exceeded"));
         } else if self.disk.leases.contains_key(&id) {

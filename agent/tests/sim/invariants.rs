@@ -260,9 +260,13 @@ impl World<'_> {
         let mut running = self.nodes.iter().flat_map(|node| &node.process);
         let is_watched =
             running.any(|process| process.started.elapsed().as_secs() > RECOVERY_POINT);
-        // The agent looks for silent losses every five minutes.
-        let is_hidden =
-            !self.schedule.is_quiet(now, 300 + RESUMES, |it| matches!(it, Fault::LostObject(..)));
+        // The agent looks for silent losses every five minutes. A clone's snapshot counts as one.
+        let is_recent = |at: u64| (at..=at + 300 + RESUMES).contains(&now);
+        let is_hidden = self.schedule.steps.iter().any(|&Step(fault, at, _)| match fault {
+            Fault::LostObject(..) => is_recent(at),
+            Fault::Clone => is_recent(at) && self.schedule.may_compete(now),
+            _ => false,
+        });
         let is_kept = exposures[VAULT] <= RECOVERY_POINT || is_hidden;
         require(is_kept || !is_watched || !self.all_are_healthy(), "/healthz is wrongly ok", lags)?;
 

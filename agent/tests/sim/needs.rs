@@ -1,6 +1,6 @@
 //! Which faults excuse a duty that has stopped, or explain a problem. Pure.
 
-use super::schedule::{CALM, END, Fault, REPLICA, Schedule, Step, VAULT};
+use super::schedule::{CALM, END, Fault, Outage, REPLICA, Schedule, Step, VAULT};
 use holdfast_agent::report::problems::Kind;
 
 /// When a person looks at two histories that compete.
@@ -23,6 +23,8 @@ fn explanation(fault: Fault, kind: Kind, node: usize) -> Option<u64> {
         // Another agent has found it, and the vault has passed it on.
         Kind::Other => (true, 2 * NEXT_BACKUP),
         Kind::LogUpload => (is_down(VAULT), RESUMES),
+        // A store that answers only some requests looks damaged.
+        Kind::VaultLoss => (fault.outage(VAULT, node) == Some(Outage::Flaky), RESUMES),
         Kind::LogWatch => (is_etcd, RESUMES),
         Kind::LogChain | Kind::LogStart => (is_vault, RESUMES),
         Kind::LogTakeover | Kind::LogLag => (is_vault || is_etcd, RESUMES),
