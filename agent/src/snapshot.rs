@@ -214,9 +214,14 @@ impl<'a> Backup<'a> {
         let incident = self.link.incident();
         let timeline = vault.head().timeline.clone().unwrap_or_default().timeline_id;
         let left_log = self.left_log(vault, incident.as_ref()).await;
-        let left_log = self.admit(vault, Request::Read(left_log.as_deref()), None).await?.differs;
+        let mut left_log =
+            self.admit(vault, Request::Read(left_log.as_deref()), None).await?.differs;
         let plan = self.plan(left_log.is_some(), incident.is_some());
         let audit = if plan.audits_log { self.audit(vault).await? } else { Audit::NoSnapshot };
+        // The watch may not have noticed a rollback yet.
+        if left_log.is_none() && matches!(audit, Audit::Failed(_)) {
+            left_log = self.compare_with_log(vault, None).await;
+        }
         let (mut taken, audit) = match (plan.reading, audit) {
             (Reading::Log, Audit::Passed(taken)) => {
                 self.confirm(&taken.choice, taken.content.asked_hash()).await?;

@@ -58,6 +58,17 @@ impl Backup<'_> {
         if is_settled && reported.is_none() {
             return None;
         }
+        self.compare_with_log(vault, reported).await
+    }
+
+    /// Why etcd does not continue the stored log, by its own answer. `reported`: what the watch has
+    /// found.
+    pub(super) async fn compare_with_log(
+        &self,
+        vault: &Vault,
+        reported: Option<&Incident>,
+    ) -> Option<String> {
+        let latest = vault.chain().catalogue().latest()?;
         let asking = async {
             // The log is read first, since it may be ahead of an earlier answer of etcd.
             let (end, _) = HistoryEnd::of(vault, &Log::list_ends(vault.chain()).await?).await?;

@@ -22,6 +22,8 @@ fn explanation(fault: Fault, kind: Kind, node: usize) -> Option<u64> {
         _ if is_loss || fault.forks() => (kind != Kind::Thread, 2 * NEXT_BACKUP),
         // Another agent has found it, and the vault has passed it on.
         Kind::Other => (true, 2 * NEXT_BACKUP),
+        // The log has a gap until the next backup.
+        Kind::VaultLoss | Kind::ReplicaLoss if fault == Fault::Compact => (true, NEXT_BACKUP),
         Kind::LogUpload => (is_down(VAULT), RESUMES),
         // A store that answers only some requests looks damaged.
         Kind::VaultLoss => (fault.outage(VAULT, node) == Some(Outage::Flaky), RESUMES),
