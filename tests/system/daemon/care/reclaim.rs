@@ -255,7 +255,11 @@ async fn beside_a_stopped_agent(twin: Twin) {
         Twin::WithoutLog => {}
     }
     // The later attempts come after it has written its own status.
-    let attempt = if twin == Twin::Behind { "may be a copy" } else { "Cannot reclaim space." };
+    // One that is behind has another revision than the member at the recorded address.
+    let attempt = match twin {
+        Twin::Behind => "another cluster still writes",
+        _ => "Cannot reclaim space.",
+    };
     other.wait("three attempts", |other| other.log().matches(attempt).count() > 2).await;
     assert!(copy.ctl(&["alarm", "list"]).contains("NOSPACE"));
     is_refused().await;
