@@ -135,8 +135,8 @@ upgrades() {
 with_cargo() {
   say "installing with cargo, from this directory and from its last commit"
   local built=${CARGO_TARGET_DIR:-$PWD/target}
-  # With --git, Cargo would ignore our flags, and compile every dependency again. Our own crates are compiled in any case.
-  local crate install=(cargo install --quiet --locked --debug --target-dir "$built" --config "$PWD/.cargo/config.toml")
+  # Our own crates are compiled again in any case.
+  local crate install=(cargo install --quiet --locked --debug --target-dir "$built")
   for crate in bolt policies vault; do install+=(--config "profile.dev.package.holdfast-$crate.opt-level=0"); done
   "${install[@]}" --root "$work/path" --path .
   "$work/path/bin/holdfast" --version
@@ -146,7 +146,8 @@ with_cargo() {
   git archive HEAD | tar -C "$work/source" -x
   git -C "$work/source" add -A
   git -C "$work/source" -c user.name=test -c user.email=test@holdfast.invalid commit -qm source
-  "${install[@]}" --root "$work/git" --git "file://$work/source" holdfast
+  # With --git, Cargo would ignore our flags, and compile every dependency again.
+  "${install[@]}" --config .cargo/config.toml --root "$work/git" --git "file://$work/source" holdfast
   "$work/git/bin/holdfast" --version
 }
 
