@@ -22,17 +22,17 @@ use crate::config::UNCHECKED;
 use crate::report::problems::Alarm;
 use holdfast_policies::history::Relation;
 
-/// What is to be done next. A backup makes the first two requests, and further ones if the vault's
-/// comparison of all records finds something.
+/// What a caller asks permission for. Every backup asks for `Read` and `Store`, and for more if
+/// comparing all records with the vault finds something.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Request<'a> {
-    /// Read etcd. With the reason if it does not continue the revision log.
+    /// Read etcd's data. Holds the reason if etcd does not continue the revision log.
     Read(Option<&'a str>),
-    /// Store a snapshot in the vault's timeline. With the reason if it is known to differ.
+    /// Store a snapshot in the vault's timeline. Holds the reason if it is known to differ.
     Store(&'a Source, Option<&'a str>),
-    /// Store it although it has hardly any key of the snapshot with this number and revision.
+    /// Store a snapshot that has hardly any key of the stored one with this number and revision.
     StoreShrunk(u64, i64),
-    /// Begin a timeline with it, since it differs for this reason.
+    /// Begin a timeline with a snapshot that differs from the vault for this reason.
     Fork(&'a Source, &'a str),
     /// Begin a timeline, since most members have another version of a stored record.
     Replace,
@@ -40,21 +40,21 @@ pub(crate) enum Request<'a> {
     Log {
         /// The last writer may live in another cluster.
         is_doubted: bool,
-        /// etcd has compacted that revision.
+        /// etcd has compacted the vault's last revision.
         is_compacted: bool,
         /// The vault's timeline has a log to continue.
         has_log: bool,
     },
-    /// Free a full etcd without a person.
+    /// Reclaim space in a full etcd without an operator.
     Reclaim,
 }
 
 /// The answer to a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
-    /// It depends on this fact about the vault or the cluster.
+    /// The answer depends on this fact about the vault or the cluster.
     Ask(Question),
-    /// It depends on this fact about a backup. The log and `reclaim` never get this answer.
+    /// The answer depends on this fact about a backup. The log and `reclaim` never get it.
     Examine(Examination),
     /// Go on. `differs`: why the snapshot will need a timeline of its own.
     Continue { differs: Option<String>, doubt: Option<Doubt> },
@@ -91,7 +91,7 @@ pub(crate) enum Wait {
     Snapshot,
 }
 
-/// A rule gives its finding, or ends the decision with an answer.
+/// The result of one rule. `Err` ends the whole decision with that answer.
 type Rule<T = ()> = Result<T, Admission>;
 
 const CONTINUE: Admission = Admission::Continue { differs: None, doubt: None };
@@ -199,7 +199,7 @@ impl Facts<'_> {
         Ok(Admission::NewTimeline { reason, is_confirmed })
     }
 
-    /// Within a timeline a record never changes.
+    /// A changed record needs a new timeline, because a record never changes within one.
     fn replace(&self) -> Rule<Admission> {
         let reason = "most members have another version of a record".to_owned();
         self.check_majority()?;
@@ -223,7 +223,8 @@ impl Facts<'_> {
         Ok(CONTINUE)
     }
 
-    /// A copy that has freed itself would get the log. But `holdfast run` must not stay full.
+    /// A copy of the cluster must not reclaim space, because it could then take over the log. A
+    /// cluster of `holdfast run` is exempt, since it must not stay full.
     fn reclaim(&self) -> Rule<Admission> {
         match self.head.claim.is_none() && *self.has_unknown_processes()? {
             true => unknown(MAY_BE_COPY),

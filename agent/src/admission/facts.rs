@@ -25,19 +25,19 @@ pub(crate) struct Facts<'a> {
 pub(crate) struct Agent {
     /// `--take-over`.
     pub(crate) takes_over: bool,
-    /// `reclaim` has asked for the backup.
+    /// Whether `reclaim` has asked for the backup.
     pub(crate) is_for_reclaim: bool,
-    /// It is the agent of a member of `holdfast run`.
+    /// Whether the agent belongs to a member of `holdfast run`.
     pub(crate) is_in_appliance: bool,
-    /// Its configuration has a revision log.
+    /// Whether the agent is configured with a revision log.
     pub(crate) has_log: bool,
-    /// It neither writes that log nor stands by.
+    /// Whether the agent neither writes the revision log nor is on standby for it.
     pub(crate) is_undecided: bool,
-    /// Its log suspects a writer in another cluster.
+    /// Whether the agent suspects that another cluster writes the revision log.
     pub(crate) has_rival: bool,
-    /// Its log has found that the cluster does not continue the vault's timeline.
+    /// Whether the agent's log has found that etcd does not continue the vault's timeline.
     pub(crate) has_left_timeline: bool,
-    /// The vault's newest snapshot is as recent as its schedule demands.
+    /// Whether the vault's newest snapshot is as recent as the agent's schedule demands.
     pub(crate) is_on_schedule: bool,
 }
 
@@ -45,20 +45,20 @@ pub(crate) struct Agent {
 #[derive(Debug, Clone, Copy, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(crate) struct Source {
-    /// It is a member's database, and not made from the log.
+    /// Whether the snapshot is a member's database, and not made from the log.
     pub(crate) is_whole: bool,
     pub(crate) is_linearizable: bool,
-    /// An earlier backup has taken it, and left it in the spool.
+    /// Whether an earlier backup took the snapshot and left it in the spool.
     pub(crate) has_waited: bool,
     pub(crate) key_count: u64,
     pub(crate) compact_revision: i64,
-    /// It has more revisions than raft entries, so its cluster was given its data.
+    /// Whether it has more revisions than raft entries, as after a restore by any tool.
     pub(crate) has_given_data: bool,
-    /// Holdfast has made its cluster.
+    /// Whether Holdfast created the cluster by a restore.
     pub(crate) is_restored: bool,
-    /// The commit and the time at which `restore` has read its source.
+    /// The commit and the time at which `restore` read the data for this cluster.
     pub(crate) moment: Option<(u64, i64)>,
-    /// That source is this vault.
+    /// Whether the cluster was restored from this vault.
     pub(crate) is_of_vault: bool,
     /// See [`holdfast_core::meta::Restored::lost_after_ms`].
     pub(crate) lost_after_ms: Option<i64>,
@@ -68,18 +68,18 @@ pub(crate) struct Source {
 #[derive(Debug, Clone)]
 pub(crate) struct Cluster {
     pub(crate) id: u64,
-    /// With the vault's timeline.
+    /// The cluster's id and raft term, together with the vault's current timeline.
     pub(crate) mark: ClusterMark,
 }
 
-/// How the members compare.
+/// The result of comparing the members with each other.
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(crate) struct Members {
     pub(crate) has_outvoted: bool,
     /// An outvoted member may have revisions that the majority lacks.
     pub(crate) may_be_ahead: bool,
-    /// The others differ, and have no majority.
+    /// The members that are not outvoted differ from each other, and have no majority.
     pub(crate) is_undecided: bool,
     /// A vote has found the snapshot's member in the majority.
     pub(crate) has_source_in_majority: bool,
@@ -91,14 +91,14 @@ pub(crate) struct Members {
 /// the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Restart {
-    /// The same process, under the same leader, has given both snapshots.
+    /// One etcd process, in one raft term, gave both the stored snapshot and the new one.
     Excluded,
-    /// That member and a majority have run all the time.
+    /// At most a minority has restarted, and the snapshot's member has not.
     OfMinority,
-    /// Neither a term nor a start time suggests one, but start times are missing or close.
+    /// Nothing suggests a restart, but start times are missing or too close to rule one out.
     Unknown,
     Likely,
-    /// All have restarted without a higher term, which only old disks allow.
+    /// All members have restarted without a higher raft term, which only old disks allow.
     OnOldDisks,
 }
 
@@ -107,17 +107,18 @@ pub(crate) enum Restart {
 pub(crate) enum OldKeys {
     Continues,
     Differs(String),
-    /// Deletions explain it as well as a rollback does.
+    /// The cluster lacks keys, which deletions explain as well as a rollback does.
     Lacks(String),
     Unreadable(String),
 }
 
-/// A living writer of the log that does not renew the lease in this cluster, with its sign of life.
+/// A running writer of the log that does not renew the lease in this cluster. Each variant
+/// describes the writer's last sign of life.
 #[derive(Debug, Clone)]
 pub(crate) enum Twin {
-    /// It is in another cluster, which may run on a copy of a member's disk.
+    /// The writer is in another cluster. One of the two may run on a copy of a member's disk.
     Certain(String),
-    /// It may be in this cluster too, which grants no lease during NOSPACE.
+    /// The writer may also be in this cluster, which grants no lease during NOSPACE.
     Possible(String),
 }
 
@@ -135,7 +136,7 @@ macro_rules! questions {
             pub(crate) enum $kind { $($(#[$about])* $variant,)* }
         )*
 
-        /// `None`: it has not been asked.
+        /// The facts found so far. A field is `None` until its question has been answered.
         #[derive(Debug, Clone, Default)]
         pub(crate) struct Answers { $($(pub(crate) $name: Option<$answer>,)*)* }
 
@@ -148,9 +149,9 @@ macro_rules! questions {
 }
 
 questions! {
-    /// `log/rival.rs` answers these.
+    /// A fact about the vault or the cluster, which `log/rival.rs` finds out.
     Question as Ask {
-        /// The newest readable snapshot of the vault's timeline; empty if there is none.
+        /// The facts of the newest readable snapshot in the vault's timeline; empty if none.
         Stored => stored: proto::Facts,
         /// Whether an agent renews the log's lease in this cluster, or why etcd does not tell.
         Lease => lease: Result<bool, String>,
@@ -165,25 +166,25 @@ questions! {
         /// Whether any agent has refused this cluster as one that has lost data.
         Refusals => is_refused_by_any: bool,
     }
-    /// `snapshot/admission.rs` answers these.
+    /// A fact about a backup, which `snapshot/admission.rs` finds out.
     Examination as Examine {
         Cluster => cluster: Cluster,
         /// Whether the member of `holdfast run` fails to compare its start with the vault.
         Start => is_start_unchecked: bool,
-        /// How the vault has lost the end of its log.
+        /// How the end of the vault's revision log is lost or damaged, if it is.
         EndOfLog => loss_of_log: Option<String>,
         /// The revision of the vault's newest state, with the log, if the cluster has compacted it.
         CompactedEnd => compacted_end: Option<i64>,
-        /// As they were when the backup began.
+        /// How the members compared when the backup began.
         Members => members: Members,
-        /// The same after a vote.
+        /// How the members compare after all of them have hashed their data.
         Vote => vote: Members,
         /// Whether the snapshot's member has a lower revision than the vault.
         Behind => is_behind: bool,
         Restart => restart: Restart,
         OldKeys => old_keys: OldKeys,
-        /// A sample of the vault's newest state beside the cluster, and whether that has Kubernetes
-        /// objects, whose UIDs nobody writes a second time.
+        /// A sample of the vault's newest state, looked up in the cluster, and whether the cluster
+        /// has Kubernetes objects, whose UIDs are never written a second time.
         Sample => sample: (Evidence, bool),
         /// How a cluster that differs relates to all that the vault holds, and why.
         Relation => relation: (Relation, String),
@@ -193,14 +194,14 @@ questions! {
 }
 
 impl<'a> Facts<'a> {
-    /// What needs no request.
+    /// The facts that are known without asking etcd or the store.
     pub(crate) fn new(vault: &Vault, state: &'a AgentState) -> Facts<'a> {
         let (head, newest) = (vault.head().clone(), vault.chain().catalogue().latest().cloned());
         let (is_fallback, (agent, answers)) = (vault.fallback_of().is_some(), Default::default());
         Facts { state, head, newest, is_fallback, agent, answers }
     }
 
-    /// Without one, only the cluster's id and members may be known.
+    /// Without a readable snapshot, at most the stored cluster's id and members are known.
     pub(super) fn has_readable_snapshot(&self) -> Rule<bool> {
         Ok(self.stored()?.revision != 0)
     }
@@ -210,7 +211,8 @@ impl<'a> Facts<'a> {
         Ok(self.cluster()?.id == self.stored()?.etcd_cluster_id)
     }
 
-    /// Whether it is known to be of another id. That alone begins a timeline.
+    /// Whether the vault's timeline is known to be of another cluster id. That alone calls for a
+    /// new timeline.
     pub(super) fn has_other_id(&self) -> Rule<bool> {
         Ok(!self.has_stored_id()? && self.stored()?.etcd_cluster_id != 0)
     }

@@ -44,7 +44,8 @@ impl Facts<'_> {
         }
     }
 
-    /// For a cluster that has compacted the vault's last revision.
+    /// Refuses a majority that may have lost writes, in a cluster that has compacted the vault's
+    /// last revision.
     pub(super) fn check_hidden_loss(&self) -> Rule {
         let members = self.members()?;
         match () {
@@ -56,14 +57,14 @@ impl Facts<'_> {
         }
     }
 
-    /// Whether an outvoted member may have writes that the majority has lost. After a refusal, its
-    /// revision says nothing about that: the majority has gone on, and has sent it later writes.
+    /// Whether an outvoted member may have writes that the majority has lost. After a refusal, that
+    /// member's revision proves nothing, because the majority has since sent it later writes.
     fn doubts_majority(&self, members: &Members) -> Rule<bool> {
         Ok(members.may_be_ahead || members.has_outvoted && *self.is_refused_by_any()?)
     }
 
-    /// For a cluster that has compacted `end`, the vault's last revision. The comparison reads both
-    /// whole, so it is left out if there can have been no rollback.
+    /// Compares the keys of a cluster that has compacted `end`, the vault's last revision, with the
+    /// vault. That reads both whole, so it is skipped if a rollback is ruled out.
     pub(super) fn compare_old_keys(&self, end: i64) -> Rule<Finding> {
         if self.has_other_id()? || self.is_fallback || *self.restart()? == Restart::Excluded {
             return Ok((None, None));
@@ -104,8 +105,9 @@ impl Facts<'_> {
         Ok((None, Some(self.loss(number, Alarm::new(Kind::SnapshotFinding, text))?)))
     }
 
-    /// Agreement with the newest snapshot proves too little after a refusal, if that snapshot is
-    /// empty, or if a compaction hides where most keys went.
+    /// Compares the cluster with all that the vault holds. Agreeing with the newest snapshot proves
+    /// too little after a refusal, if that snapshot is empty, or if a compaction hides where most
+    /// keys went.
     pub(super) fn compare_whole_vault(&self, source: &Source, end: Option<i64>) -> Rule<Finding> {
         let Some(newest) = self.newest.as_ref().filter(|_| source.is_whole && !self.is_fallback)
         else {

@@ -11,13 +11,13 @@ const IF_UNRELATED: &str = "nothing was stored. If the cluster has lost its data
 /// Why a cluster is not the vault's.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// It has other data, for this reason.
+    /// The cluster has other data than the vault, for this reason.
     #[error("{UNRELATED}: {0}; {IF_UNRELATED}")]
     Unrelated(String),
-    /// Its majority may run on old disks. With the voters that do not answer.
+    /// The cluster's majority may run on old disks. Holds the ids of the voters that do not answer.
     #[error("{UNRELATED}: the majority may have lost writes (see {RUNBOOK}); {IF_UNRELATED}")]
     Majority(Vec<u64>),
-    /// It has begun anew, without the data that the vault has.
+    /// The cluster has begun anew, without the data that the vault has.
     #[error(
         "{UNRELATED}: {}, and snapshot {number} has {}{}; nothing was stored. Bring the data back \
          with `holdfast recover`. If this is intended, run `holdfast backup --take-over`",
@@ -26,27 +26,27 @@ pub enum Refusal {
         .log_end.map(|end| format!(" and a log up to revision {end}")).unwrap_or_default()
     )]
     Empty {
-        /// The cluster's keys.
+        /// The number of keys in the cluster.
         keys: u64,
-        /// The newest snapshot.
+        /// The number of the vault's newest snapshot.
         number: u64,
-        /// That snapshot's keys.
+        /// The number of keys in the vault's newest snapshot.
         stored_keys: u64,
-        /// The last revision of the log after it.
+        /// The last revision of the log, if the log goes beyond the newest snapshot.
         log_end: Option<i64>,
     },
-    /// The vault's own cluster lives.
+    /// The cluster that the vault belongs to still runs and writes to it.
     #[error(
         "another cluster still writes the vault's history ({sign}), and this one differs from it: \
          {reason}; nothing was stored. If this is a rehearsal or an old node, stop its agent or \
          give it another vault. To back up this cluster instead, run `holdfast backup --take-over`"
     )]
     StillWritten {
-        /// That cluster's last sign of life.
+        /// The last sign of life of the cluster that writes to the vault.
         sign: String,
-        /// How the two differ.
+        /// How the two clusters differ.
         reason: String,
-        /// Both have the same history so far.
+        /// Whether both clusters have the same history so far.
         is_twin: bool,
     },
     /// A cluster of `holdfast run` has claimed the vault, under this installation's name.
@@ -58,7 +58,8 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// Whether the cluster may be the vault's own, and has lost its data. That binds all agents.
+    /// Whether the cluster may be the vault's own and have lost data. All agents obey such a
+    /// refusal.
     pub(crate) fn is_for_loss(&self) -> bool {
         matches!(self, Refusal::Unrelated(_) | Refusal::Majority(_) | Refusal::Empty { .. })
     }

@@ -1,8 +1,9 @@
 //! Whether another cluster still writes the vault's history.
 //!
-//! Only that tells a restored cluster from a rehearsal or an old node. A cluster without a log
-//! shows fewer signs of life, so a newcomer may get in; one that has run all the time then wins the
-//! vault back. A refusal is kept in the agent's state, and no silence of the writer ends it.
+//! A running writer is all that tells a rehearsal or an old node from a restored cluster. A cluster
+//! without a log shows fewer signs of life, so a newcomer may displace it; if it has run all the
+//! time, it then wins the vault back. A refusal is kept in the agent's state, and does not end when
+//! the writer falls silent.
 
 use super::{Admission, Facts, Members, Refusal, Rule, Source, Twin, Wait, refuse, unknown};
 use crate::report::state::{AgentState, ClusterMark};
@@ -82,8 +83,9 @@ impl Facts<'_> {
         }
     }
 
-    /// Neither a full cluster nor a copy of its disks grants a lease, and neither may ever write.
-    /// One whose members have all restarted looks like a copy too, so `reclaim` is not stopped.
+    /// Whether the cluster has NOSPACE and may be a copy of the vault's cluster. During NOSPACE
+    /// neither grants a lease or takes writes, so only their processes tell them apart. A cluster
+    /// whose members have all restarted looks like a copy too, so `reclaim` is exempt.
     fn may_be_full_copy(&self) -> Rule<bool> {
         Ok(!self.agent.is_for_reclaim
             && self.has_stored_id()?
@@ -104,8 +106,8 @@ impl Facts<'_> {
             .filter(|mark| mark.timeline != own.timeline && mark.cluster_id == own.cluster_id))
     }
 
-    /// Whether a newcomer that no person has chosen has displaced this cluster, although it was
-    /// never lost: it has the same leader as before.
+    /// Whether this cluster takes the vault back from a newcomer that no operator has confirmed. It
+    /// does so if its raft term is unchanged, which shows that it was never lost.
     pub(super) fn wins_vault_back(&self) -> Rule<bool> {
         let raft_term = self.cluster()?.mark.raft_term;
         let both = self.displaced()?.zip(self.head.timeline.as_ref());
@@ -123,7 +125,8 @@ impl Facts<'_> {
         reason: &str,
     ) -> Rule {
         let (own, followed) = (&self.cluster()?.mark, self.state.followed.as_ref());
-        // A successor that lives would write a log if this agent does, unless a person chose it.
+        // If this agent has a log, a running successor would write one too, unless an operator
+        // chose that successor.
         let is_confirmed = self.head.timeline.as_ref().is_some_and(|now| now.is_confirmed);
         let has_log = self.agent.has_log && !self.head.log_epochs().is_empty();
         let has_lost = self.displaced()?.is_some() && (is_confirmed || !has_log);
@@ -204,7 +207,7 @@ impl Facts<'_> {
     fn answering_member(&self, source: &Source, cluster_id: u64) -> Rule<Option<String>> {
         let living = self.old_members()?.iter().find(|it| match it.occupant {
             Occupant::Cluster(id) => id.is_none_or(|id| id == cluster_id),
-            // That cluster with a new CA, or a new installation. Only an operator can tell.
+            // The old cluster with a new CA, or a new installation. Only an operator can tell.
             Occupant::Closed => !self.is_given_up(source),
         });
         Ok(living.map(|Occupied { name, url, .. }| {
