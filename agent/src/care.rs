@@ -1,4 +1,4 @@
-//! Care of the running etcd: `holdfast doctor`, `holdfast reclaim`, and the same in the daemon.
+//! Care of the running etcd: `holdfast doctor`, `holdfast reclaim`, and the daemon's use of both.
 //!
 //! ```text
 //! inspector (certificates, local) → cluster ┬ diagnosis → findings
@@ -34,17 +34,18 @@ pub struct Doctor {
 }
 
 impl Doctor {
-    /// Without a memory of the cluster.
+    /// A doctor that knows nothing about the cluster yet.
     pub fn new(inspector: Inspector, clock: WallClock) -> Doctor {
         Doctor { inspector, clock, memory: Memory::default(), silence: None }
     }
 
-    /// Goes on from an agent's report in the vault.
+    /// Takes over the samples and findings of an agent's report in the vault.
     pub fn adopt(&mut self, stored: Report) {
         self.memory.adopt(stored, None);
     }
 
-    /// The same for an agent. A daemon's own series of answers is too short to end what it adopts.
+    /// Takes over a stored report for an agent. A daemon keeps the findings about disks and
+    /// elections until it has watched long enough to judge them itself.
     pub(crate) fn adopt_as_agent(&mut self, stored: Report, is_daemon: bool) {
         self.memory.adopt(stored, is_daemon.then(|| self.clock.now_ms()));
     }
@@ -53,7 +54,7 @@ impl Doctor {
         self.memory.has_adopted
     }
 
-    /// For a person, who is told also of what has not lasted yet.
+    /// Examines etcd for an operator, who also sees findings too recent for an agent to report.
     pub async fn examine_once(&mut self, hashes: bool) -> Report {
         let report = self.examine(false, hashes, Vec::new()).await;
         if !self.memory.doubts_disk() {
@@ -68,7 +69,7 @@ impl Doctor {
         self.silence.as_deref()
     }
 
-    /// For an agent, with what it has found by other means.
+    /// Examines etcd for an agent. `known` are the findings that the agent has from elsewhere.
     pub(crate) async fn examine_again(&mut self, known: Vec<Finding>) -> Report {
         self.examine(true, false, known).await
     }
@@ -79,7 +80,7 @@ impl Doctor {
         self.memory.note_reclaim(failure, self.clock.now_ms());
     }
 
-    /// The next change of the leader is no trouble.
+    /// Keeps the next change of the leader from counting as an election.
     pub(crate) fn expect_election(&mut self) {
         self.memory.forget_term();
     }

@@ -23,7 +23,7 @@ pub(super) struct Certificate {
 }
 
 impl Certificate {
-    /// The first to expire in the port's chain. `role` is "client" or "peer".
+    /// The certificate that expires first in a port's chain. `role` is "client" or "peer".
     pub(super) async fn of_port(config: &ClientConfig, role: &str, url: &str) -> Certificate {
         let shown = tokio::time::timeout(config.connect_timeout, probe::certificates(config, url));
         let shown = shown.await.unwrap_or_else(|late| Err(late.into()));
@@ -35,8 +35,8 @@ impl Certificate {
         Certificate::new(format!("the file {}", path.display()), Link::of_file(path))
     }
 
-    /// The first to expire of the authorities on which the certificates `in_use` depend. Without
-    /// any, the last one: a rotation leaves the old authority in the file.
+    /// The CA that expires first among those that the certificates `in_use` depend on. If they
+    /// depend on none, the last to expire counts, since a rotation leaves the old CA in the file.
     pub(super) fn of_authorities(path: &Path, in_use: &[Certificate]) -> Certificate {
         let file = Certificate::of_file(path);
         let links = in_use.iter().flat_map(|certificate| &certificate.chain);

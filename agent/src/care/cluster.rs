@@ -19,11 +19,11 @@ pub(super) const GIVE_URL: &str =
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Cluster {
     pub(super) members: Vec<MemberState>,
-    /// The members that differ from the majority, or without one from any other.
+    /// The members that differ from the majority or, if there is no majority, from any other.
     pub(super) differing: Vec<u64>,
     /// Whether all voters have given hashes that can be compared.
     pub(super) is_hashed: bool,
-    /// 0: none.
+    /// The revision of etcd's last compaction; 0: none.
     pub(super) compact_revision: i64,
     /// Whether no member by itself has answered a linearizable read, but the endpoint has.
     pub(super) serves_at_endpoint: bool,
@@ -32,17 +32,17 @@ pub(crate) struct Cluster {
 #[derive(Debug, Clone)]
 pub(super) struct MemberState {
     pub(super) listed: Member,
-    /// Whether it has a client URL of its own. Otherwise its silence says nothing of it.
+    /// Whether it has a client URL of its own. Without one, a missing answer proves nothing.
     pub(super) is_addressable: bool,
     pub(super) status: Result<StatusResponse, String>,
     /// Whether it has answered a linearizable read.
     pub(super) serves: bool,
     pub(super) metrics: Result<Scrape, String>,
-    /// `None`: it is not known. 0: there is no limit.
+    /// The backend quota in bytes. `None`: it is not known. 0: there is no limit.
     pub(super) quota: Option<u64>,
     /// The free bytes on its disk.
     pub(super) room: Option<u64>,
-    /// Otherwise the agent that has measured them may have died since, and the disk filled up.
+    /// Whether `room` was measured lately. If not, the disk may have filled up since.
     pub(super) is_room_recent: bool,
 }
 
@@ -56,7 +56,7 @@ pub(crate) enum Pressure {
     NoSpace,
 }
 
-/// 0 if `whole` is 0.
+/// `part` as a percentage of `whole`; 0 if `whole` is 0.
 pub(super) fn percent(part: u64, whole: u64) -> u64 {
     part.saturating_mul(100).checked_div(whole).unwrap_or(0)
 }
@@ -70,7 +70,7 @@ impl MemberState {
         self.status.as_ref().map_or(0, |status| status.db_size_in_use.unsigned_abs())
     }
 
-    /// The file's share of a known quota.
+    /// The database file's size in percent of the quota; 0 if there is no known quota.
     pub(super) fn percent(&self) -> u64 {
         percent(self.file_bytes(), self.quota.unwrap_or(0))
     }
@@ -79,7 +79,7 @@ impl MemberState {
         self.status.as_ref().map_or(0, |status| status.leader)
     }
 
-    /// Whether it serves no client while it defragments, as upstream's etcd.
+    /// Whether the member serves no client while it defragments, as is true of upstream's etcd.
     pub(super) fn blocks(&self) -> bool {
         !self.metrics.as_ref().is_ok_and(|metrics| metrics.is_bundled)
     }
@@ -118,7 +118,7 @@ impl Cluster {
         self.members.iter().find(|member| member.listed.id == id)
     }
 
-    /// These members, for a sentence. They may have been removed.
+    /// The names of these members, for a message. A member may have been removed meanwhile.
     pub(super) fn names(&self, ids: impl IntoIterator<Item = u64>) -> String {
         let name = |id| self.get(id).map_or_else(|| format!("member {id:x}"), ToString::to_string);
         Vec::from_iter(ids.into_iter().map(name)).join(", ")

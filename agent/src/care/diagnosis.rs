@@ -26,15 +26,15 @@ pub(super) struct Memory {
     last: Report,
     stability: Stability,
     pub(super) has_adopted: bool,
-    /// Whether it knows the result of a `reclaim` that is newer than any stored one.
+    /// Whether this process has run `reclaim`, which outdates any stored failure of it.
     has_reclaimed: bool,
     /// Adopted findings about disks and elections, and until when they stand.
     held: Vec<(i64, Finding)>,
 }
 
 impl Memory {
-    /// Takes the older samples and, the first time, the findings that it lacks. From `held_ms` on,
-    /// those that only a series of answers can end stand for their window.
+    /// Takes over a stored report's older samples and, on the first call, its findings. With
+    /// `held_ms`, findings about disks and elections stand for their window from that time on.
     pub(super) fn adopt(&mut self, mut stored: Report, held_ms: Option<i64>) {
         let first_ms = self.last.samples.first().map_or(i64::MAX, |first| first.time_ms);
         stored.samples.retain(|sample| sample.time_ms < first_ms);
@@ -62,7 +62,7 @@ impl Memory {
         }
     }
 
-    /// `failure`: the pressure before the run, and the error.
+    /// Records a run of `reclaim`. `failure` has the pressure before the run, and the error.
     pub(super) fn note_reclaim(&mut self, failure: Option<(Pressure, String)>, now_ms: i64) {
         self.has_reclaimed = true;
         self.last.findings.retain(|old| !Kind::Reclaim.has(old));
@@ -83,7 +83,7 @@ impl Memory {
         self.stability.term = None;
     }
 
-    /// A silent member keeps the start that it has last told.
+    /// Records when each member's process started. A silent member keeps its last known time.
     fn note_starts(&mut self, cluster: &Cluster) {
         let starts = cluster.members.iter().filter_map(|member| {
             let told = member.metrics.as_ref().ok().and_then(Scrape::known_start);
@@ -93,7 +93,8 @@ impl Memory {
         self.last.started_ms = starts.collect();
     }
 
-    /// Adds to `found`. An agent is not told of a restart or a growth that is under way.
+    /// Makes a report of `found` and the cluster's findings. For an agent, a finding about members
+    /// counts only once it has lasted, since a restart or a new member may be under way.
     pub(super) fn diagnose(
         &mut self,
         cluster: Result<&Cluster, &Unexamined>,

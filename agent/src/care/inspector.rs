@@ -53,11 +53,11 @@ pub struct Inspector {
     disk: Disk,
     client: Option<Client>,
     pub(super) reached: BTreeMap<u64, Member>,
-    /// What the agents of other machines have measured, and whether they have just confirmed it.
+    /// The free disk space that agents on other machines report, and whether each figure is recent.
     rooms: Vec<(Room, bool)>,
-    /// The room of this machine's member and the size of a database, by the last answers.
+    /// The free disk space of this machine's member and the database's size, as last measured.
     own_room: Option<(Room, u64)>,
-    /// The last answers.
+    /// The result of the last inspection.
     last: Cluster,
 }
 
@@ -126,7 +126,8 @@ impl Inspector {
         }
     }
 
-    /// That room and the size of a database; `None`: the last attempt has given no figure.
+    /// The free disk space of this machine's member and the database's size; `None` if the last
+    /// attempt to measure them failed.
     pub(crate) fn own_room(&self) -> Option<(Room, u64)> {
         self.own_room
     }
@@ -143,17 +144,18 @@ impl Inspector {
         gist(&self.last) != before
     }
 
-    /// By the last answers.
+    /// How near the fullest member was to its quota at the last answers.
     pub(crate) fn pressure(&self) -> Pressure {
         self.last.pressure()
     }
 
-    /// By the last answers.
+    /// The highest revision in the members' last answers.
     pub(crate) fn revision(&self) -> i64 {
         self.last.revision()
     }
 
-    /// Asks everything. With `hashes`, upstream's members block their writes in turn.
+    /// Inspects all members. With `hashes`, each member of upstream's etcd in turn blocks its
+    /// writes while it hashes.
     #[holdfast_vault::boxed(?Send)]
     pub(super) async fn inspect(&mut self, hashes: bool) -> Result<Cluster, Unexamined> {
         let (client, asked, roster) = self.list().await?;
@@ -166,7 +168,7 @@ impl Inspector {
         self.reached = reached.into_iter().flatten().collect();
         let mut cluster = Cluster { members, ..Cluster::default() };
         if cluster.pressure() == Pressure::NoSpace {
-            // The alarm confirms the default.
+            // NOSPACE at about the default quota shows that the member has that quota.
             for member in &mut cluster.members {
                 let is_near = (95..110).contains(&percent(member.file_bytes(), DEFAULT_QUOTA));
                 member.quota = member.quota.or(is_near.then_some(DEFAULT_QUOTA));
@@ -216,8 +218,8 @@ impl Inspector {
         let reached = self.within(reaching).await;
         let member = reached.as_ref().ok().map(|(member, _)| member.clone());
         let status = reached.map(|(_, status)| status);
-        // A member whose disk stalls may still give its metrics. A new connection to a balancer
-        // gives those of another.
+        // A member whose disk stalls may still give its metrics. A new connection to a load
+        // balancer may give another member's.
         let mut urls = Vec::from_iter(member.iter().map(|member| member.endpoint().to_owned()));
         urls.extend(roster.urls(listed).into_iter().take(1).filter(|_| !listed.name.is_empty()));
         urls.dedup();
@@ -269,7 +271,8 @@ impl Inspector {
         cluster.is_hashed = vote::majority(&ballots, 0).len() == voters.ids.len();
     }
 
-    /// Those of all ports and of the client's files. If no member answers, they may tell why.
+    /// The certificates of all ports and of the client's files. They may explain why no member
+    /// answers.
     #[holdfast_vault::boxed(?Send)]
     pub(super) async fn certificates(&self) -> Vec<Certificate> {
         let Ok(config) = survey::client_config(&self.etcd) else { return Vec::new() };

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Default)]
 pub(super) struct Local {
-    /// That of the member that was asked comes first.
+    /// The free disk space of each member on this machine. The member that was asked comes first.
     pub(super) rooms: Vec<Room>,
     pub(super) quota: Option<u64>,
 }
@@ -22,8 +22,8 @@ pub(super) fn free_bytes(path: &Path) -> Option<u64> {
 }
 
 impl Local {
-    /// Reads the node's manifest or unit. A given `data_dir` belongs to the member with this
-    /// machine's address, and of several to the one that was `asked`. Blocks.
+    /// Reads the node's manifest or unit, and may block. A given `data_dir` belongs to the member
+    /// with this machine's address or, if there are several, to the one that was `asked`.
     pub(super) fn find(
         disk: &Disk,
         data_dir: Option<PathBuf>,

@@ -32,7 +32,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio::time::sleep;
 
-/// Why it has stopped.
+/// Why a run of `reclaim` has stopped.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
 const NO_BACKUP: &str = "`holdfast reclaim --no-backup` does without the vault";
@@ -40,7 +40,7 @@ const NO_BACKUP: &str = "`holdfast reclaim --no-backup` does without the vault";
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// One run.
+/// One run of `reclaim`.
 pub struct Reclaim<'a> {
     inspector: Inspector,
     /// For a temporary copy of the database.
@@ -66,7 +66,7 @@ impl<'a> Reclaim<'a> {
         self.has_begun
     }
 
-    /// Changes nothing.
+    /// Works out what a run would do, and changes nothing.
     ///
     /// # Errors
     /// The cluster is not fit for it, or a disk lacks the room.
@@ -162,7 +162,8 @@ impl<'a> Reclaim<'a> {
         self.ready_or(limit, Failure::Other).await
     }
 
-    /// `unfit`: the kind of the error if etcd answers, but an obstacle stays.
+    /// Waits until all members are ready. `unfit` is the kind of the error if etcd answers, but an
+    /// obstacle remains after `limit`.
     async fn ready_or(&mut self, limit: Duration, unfit: Failure) -> Result<Cluster, Error> {
         let began = Instant::now();
         let wait = tracing::warn_span!(parent: None, "wait", what = "all members", at = "");
@@ -241,7 +242,7 @@ impl<'a> Reclaim<'a> {
     ) -> Result<(), Error> {
         let mut rests_until = Instant::now();
         for (id, _) in &plan.members {
-            // The clients of the last member catch up, unless etcd refuses their writes anyway.
+            // Lets the previous member's clients catch up, unless etcd refuses writes anyway.
             while Instant::now() < rests_until && self.inspector.pressure() != Pressure::NoSpace {
                 sleep(ASK_EVERY).await;
                 self.inspector.has_news().await;

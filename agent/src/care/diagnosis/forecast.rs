@@ -35,7 +35,8 @@ pub(super) fn record(samples: &mut Vec<Sample>, cluster: &Cluster, now_ms: i64) 
     });
 }
 
-/// A forecast that was made `before` ends only with a margin, so that it does not come and go.
+/// The forecast, if the quota is near. One that is among the findings `before` ends only with a
+/// margin, so that it does not come and go.
 pub(super) fn finding(samples: &[Sample], before: &[Finding]) -> Option<Finding> {
     let last = samples.last().filter(|last| last.quota_bytes > 0)?;
     let limit = |limit_ms: i64, severity| {
@@ -66,7 +67,8 @@ pub(super) fn finding(samples: &[Sample], before: &[Finding]) -> Option<Finding>
     Some(Kind::Forecast.finding("", severity, &text).advise("`holdfast top` shows what is written"))
 }
 
-/// `None`: the samples do not cover the window, or it is too short for the compactions.
+/// The growth in bytes per hour. `None`: the samples do not cover the window, or the window is too
+/// short for etcd's compactions.
 fn hourly_rise(samples: &[Sample], window_ms: i64) -> Option<u64> {
     let (last, quarter_ms) = (samples.last()?, window_ms / 4);
     let in_quarter = |sample: &Sample| (last.time_ms - sample.time_ms) / quarter_ms;

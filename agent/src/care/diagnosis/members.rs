@@ -21,7 +21,8 @@ pub(super) fn delay_ms(found: &Finding) -> i64 {
     }
 }
 
-/// An agent behind a proxy takes right backups, and knows nothing more.
+/// The finding that etcd cannot be examined. A proxy is no warning for an agent, whose backups are
+/// still correct.
 pub(super) fn unexamined(why: &Unexamined, is_agent: bool) -> Finding {
     let text = format!("etcd cannot be examined: {}", why.reason());
     match why {
@@ -34,7 +35,8 @@ pub(super) fn unexamined(why: &Unexamined, is_agent: bool) -> Finding {
     }
 }
 
-/// An agent's backups compare the hashes.
+/// The findings about alarms and members. An agent needs no hashes here, because its backups
+/// compare them.
 pub(super) fn findings(cluster: &Cluster, is_agent: bool) -> Vec<Finding> {
     let mut found = Vec::new();
     let replace = format!("follow {RUNBOOK}");
@@ -48,7 +50,7 @@ pub(super) fn findings(cluster: &Cluster, is_agent: bool) -> Vec<Finding> {
         );
     }
     let voters = cluster.voters().count();
-    // With that alarm, nobody answers a read.
+    // During the alarm CORRUPT, no member answers a read.
     let is_corrupt = !cluster.alarmed("CORRUPT").is_empty();
     if !is_corrupt && !cluster.serves_at_endpoint && cluster.voters().all(|it| !it.serves) {
         let lost = Kind::Members.finding(QUORUM, Urgent, "etcd has no quorum");

@@ -1,5 +1,5 @@
-//! A failed run of the agent's own `reclaim`. The finding has all that is needed to end it, so it
-//! outlasts the process.
+//! The finding that the agent's own `reclaim` has failed. It holds all that is needed to decide
+//! when it ends, so it outlasts the process.
 
 use super::DAY_MS;
 use crate::care::cluster::{Cluster, Pressure};

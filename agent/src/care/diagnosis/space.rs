@@ -8,7 +8,8 @@ use holdfast_restore::text::bytes;
 use holdfast_vault::care::Severity::{Unknown, Urgent, Warning};
 use holdfast_vault::care::{Finding, Sample};
 
-/// A finding from `before` ends only by a new figure of its member, and with a margin.
+/// The findings about space. One from `before` ends only when its member gives a new figure that is
+/// better by a margin.
 pub(super) fn findings(
     cluster: &Cluster,
     samples: &[Sample],
@@ -19,7 +20,8 @@ pub(super) fn findings(
     let open = |kind: Kind, subject: &str| {
         before.iter().find(|old| kind.has(old) && old.subject == subject && old.severity > Unknown)
     };
-    // The members are alike, so one finding speaks for all. It stays with its member.
+    // All databases have about the same size, so one finding is enough. While it is open, it keeps
+    // naming the same member.
     let files = cluster.members.iter().filter_map(|member| {
         let old = open(Kind::Space, &subject(member));
         let is_known = member.status.is_ok()

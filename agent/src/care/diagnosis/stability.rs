@@ -8,7 +8,7 @@ use holdfast_vault::care::Finding;
 use holdfast_vault::care::Severity::{Unknown, Warning};
 use std::collections::{BTreeMap, VecDeque};
 
-/// A rolling restart of three members needs no more.
+/// More elections in an hour are a finding. A rolling restart of three members needs no more.
 const ELECTIONS_AN_HOUR: u64 = 3;
 /// A disk counts as slow until it has been fast for so long.
 const SLOW_FOR_MS: i64 = 15 * MINUTE_MS;
@@ -25,12 +25,12 @@ pub(super) struct Stability {
 
 #[derive(Default)]
 struct Disk {
-    /// The first is about a minute old.
+    /// The member's recent metrics, with their times. The first reading is about a minute old.
     readings: VecDeque<(i64, Scrape)>,
     slow: Option<(i64, Finding)>,
 }
 
-/// For how long such a finding stands; `None`: it is of another kind.
+/// How long a finding about disks or elections stands; `None` for any other kind.
 pub(super) fn window_ms(found: &Finding) -> Option<i64> {
     Kind::Disk.has(found).then_some(SLOW_FOR_MS).or(Kind::Elections.has(found).then_some(HOUR_MS))
 }
@@ -70,7 +70,7 @@ impl Stability {
         let all = now.fsyncs - base.unwrap_or_default().fsyncs;
         let slow = now.slow_fsyncs.saturating_sub(base.unwrap_or_default().slow_fsyncs);
         let text = format!("{slow} of the last {all} fsyncs of {member} took over 0.5 s");
-        // A stalled disk completes few of them, so the percentile alone would show it late.
+        // A stalled disk completes few fsyncs, so the percentile alone would show it late.
         if slow >= 3 && slow > all / 100 || slow >= 10 && base.is_some() || slow == 2 && all <= 4 {
             let found = Kind::Disk.finding(&subject, Warning, &format!("a disk is slow: {text}"));
             *last = Some((now_ms, found.advise("see what else uses it with `iostat -x 5` there")));

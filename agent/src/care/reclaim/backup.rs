@@ -18,9 +18,9 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long the log may take to catch up. After that only the snapshot has those revisions.
+/// How long the log may take to catch up. What it lacks after that is only in the snapshot.
 const LOG_TIMEOUT: Duration = Duration::from_secs(15);
-/// The same where the log is the only backup, and is stored rarely.
+/// The longest wait for a log that is the only backup and has a long `recoveryPoint`.
 const LONGEST_LOG_DELAY: Duration = Duration::from_secs(150);
 
 /// A backup that has not begun.
@@ -53,8 +53,9 @@ impl<'a> Backup<'a> {
         Backup { config, vault, backup: Box::pin(backup), lock }
     }
 
-    /// During NOSPACE, only the log's writer may store snapshots if it has no lease. Gives the
-    /// revision that another agent's log restores then, once that has reached `needed`.
+    /// Waits until another agent's log has reached `needed`, and gives the revision that it
+    /// restores. This applies during NOSPACE if the log's writer has no lease, because no other
+    /// agent may store a snapshot then.
     async fn logged_elsewhere(
         &mut self,
         client: &Client,
@@ -87,8 +88,8 @@ impl<'a> Backup<'a> {
         (self.config.revision_log.unwrap_or_default().recovery_point * 2).min(LONGEST_LOG_DELAY)
     }
 
-    /// Takes it. The vault must then have this cluster's history up to `revision`, and its log
-    /// should have it up to `compaction`.
+    /// Takes the backup. The vault must then have this cluster's history up to `revision`, and its
+    /// log should have it up to `compaction`.
     pub(super) async fn take(
         mut self,
         client: &Client,

@@ -13,7 +13,7 @@ pub(super) const FULL: u64 = 90;
 const BRIM: u64 = 98;
 /// Far from the quota, a defragmentation must free this share of the file, and these bytes.
 const ROUTINE: (u64, u64) = (45, 100 << 20);
-/// Near the quota, this share is enough.
+/// Near the quota, a defragmentation must free only this share of the file, in percent.
 const NEAR_QUOTA: u64 = 10;
 /// Before these versions, a defragmentation can corrupt or crash a member (etcd issue 20271).
 const SAFE_VERSIONS: [[u32; 3]; 3] = [[3, 4, 38], [3, 5, 23], [3, 6, 5]];
@@ -25,16 +25,16 @@ pub(super) const UNKNOWN_QUOTA: &str = "the quota is not known; give --quota, or
 pub struct Plan {
     /// etcd's revision when the plan was made.
     pub(super) revision: i64,
-    /// The revision, and about the bytes that it frees.
+    /// The revision to compact at, and an estimate of the bytes that this frees.
     pub(super) compaction: Option<(i64, u64)>,
-    /// The file after both steps, if the records were read.
+    /// The expected file size after compaction and defragmentation, if the records were read.
     estimate: Option<u64>,
-    /// About the bytes in it that only a compaction at a later revision frees.
+    /// An estimate of the bytes of tombstones that only a compaction at a later revision frees.
     pub(super) tombstones: u64,
     /// The members to defragment, each with its line of the plan.
     pub(super) members: Vec<(u64, String)>,
     has_alarm: bool,
-    /// Whether that is expected to be enough.
+    /// Whether the plan is expected to free enough space to disarm NOSPACE.
     suffices: bool,
 
     /// What the live data is, if it keeps the database near its quota.
@@ -134,7 +134,7 @@ impl Plan {
         Ok(Noted::new(plan).with(caveats))
     }
 
-    /// A risk stands against the plan only while etcd still takes writes.
+    /// The risks of the plan. They stop it only while etcd still takes writes.
     fn caveats(&self, cluster: &Cluster) -> Vec<Caveat> {
         let before_alarm = |kind| if self.has_alarm { Kind::RiskDuringNoSpace } else { kind };
         let risk = before_alarm(Kind::DefragmentationRisk);
@@ -173,13 +173,14 @@ impl Plan {
         all
     }
 
-    /// Upstream counts freed pages as used until its next writes, which NOSPACE refuses.
+    /// The member's expected file size after the run. The estimate comes first, because upstream
+    /// counts freed pages as used until its next write, which NOSPACE refuses.
     pub(super) fn expected(&self, member: &MemberState) -> u64 {
         self.estimate.unwrap_or(u64::MAX).min(member.used_bytes())
     }
 
-    /// Whether it is too full to end NOSPACE. Nothing can be done for a learner, and the last
-    /// tombstones need a write, so for these any room is enough.
+    /// Whether the member is too full for NOSPACE to end. A learner cannot be defragmented, and the
+    /// last tombstones go only after a write, so in these cases any free space is enough.
     pub(super) fn keeps_alarm(&self, member: &MemberState) -> bool {
         let rest = member.file_bytes().saturating_sub(self.tombstones);
         member.percent() >= BRIM
