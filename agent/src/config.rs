@@ -197,10 +197,10 @@ pub struct Config {
     /// Whether the file leaves out `revisionLog`.
     #[serde(skip)]
     pub has_log_by_default: bool,
-    /// Whether it has `revisionLog: null`, which release 0.2.0 takes for on.
+    /// Whether the file has `revisionLog: null`, which release 0.2.0 reads as switched on.
     #[serde(skip)]
     pub has_null_log: bool,
-    /// The settings that have two readings.
+    /// The durations whose `m` may be meant as minutes or as months.
     #[serde(skip)]
     pub ambiguous: Vec<Ambiguous>,
 }
@@ -261,8 +261,8 @@ impl Config {
         Ok(config)
     }
 
-    /// Whether it comes from a file. One that is made of flags is for a single backup, and leaves
-    /// the retention policy and the schedule in the vault to the cluster's agent.
+    /// Whether the configuration comes from a file. One made of flags is for a single backup, and
+    /// leaves the retention policy and the schedule in the vault to the cluster's agent.
     pub fn has_file(&self) -> bool {
         !self.path.as_os_str().is_empty()
     }
@@ -272,7 +272,7 @@ impl Config {
         self.spool.directory.as_deref().unwrap_or(&self.state_directory)
     }
 
-    /// Says so if `vault` cannot keep the configured window.
+    /// A message if `vault` cannot keep the revision log for the configured window.
     pub(crate) fn window_problem(&self, vault: &Vault) -> Option<&'static str> {
         (!vault.head().packs_log && self.revision_log?.window > LONGEST_UNPACKED_WINDOW).then_some(
             "revisionLog.window is above 35d, but the vault does not pack its log and keeps only \

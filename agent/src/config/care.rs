@@ -11,9 +11,9 @@ pub const RUN_DATA_DIR: &str = "HOLDFAST_RUN_DATA_DIR";
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct CareConfig {
-    /// The schedule.
+    /// The schedule on which the agent runs `reclaim`.
     pub reclaim: Option<Crontab>,
-    /// Whether it also acts near the quota.
+    /// Whether the agent also runs `reclaim` at NOSPACE and near the quota.
     #[serde(deserialize_with = "switch")]
     pub on_no_space: Option<bool>,
     /// The data directory of this machine's member.

@@ -24,7 +24,7 @@ pub struct ControlPlaneConfig {
     pub node: Option<String>,
 }
 
-/// The section's name alone switches it on.
+/// Switches `controlPlane` on even if the section is empty.
 pub(super) fn present<'de, D: Deserializer<'de>>(
     from: D,
 ) -> Result<Option<ControlPlaneConfig>, D::Error> {

@@ -24,7 +24,8 @@ pub struct Credentials {
     file: Option<PathBuf>,
     /// What the file had when the process began; `None`: a flag names the file.
     at_start: Option<Environment>,
-    /// The last settings with the servers of the first, and whether newer ones were refused.
+    /// The settings in use, which name the same servers as the first ones, and whether newer ones
+    /// were refused for naming others.
     in_force: Arc<Mutex<(Environment, bool)>>,
 }
 
@@ -37,7 +38,7 @@ pub struct CredentialsError {
 }
 
 impl Credentials {
-    /// Those of a configuration in `folder`.
+    /// The credentials for a configuration file in `folder`.
     pub fn beside(folder: &Path) -> Credentials {
         let file = folder.join(FILE);
         Credentials {
@@ -47,7 +48,7 @@ impl Credentials {
         }
     }
 
-    /// Those in a file that the user has named.
+    /// The credentials in a file that the user has named.
     ///
     /// # Errors
     /// It cannot be read, or has no setting of a store.
@@ -62,7 +63,7 @@ impl Credentials {
         Ok(Credentials { file: Some(path.to_owned()), ..Credentials::default() })
     }
 
-    /// The same source, free to name other servers.
+    /// A copy that may take settings with other servers, for a reload.
     #[must_use]
     pub(crate) fn with_new_servers(&self) -> Credentials {
         Credentials { in_force: Arc::default(), ..self.clone() }

@@ -4,7 +4,7 @@ use super::draft::Draft;
 use holdfast_restore::control_plane::files::Files;
 use holdfast_restore::control_plane::layout::Layout;
 
-/// The name of the key file beside it.
+/// The name of the key file, which lies beside the configuration.
 pub(crate) const KEY_FILE: &str = "encryption.yaml";
 
 /// What a client of k0s's etcd needs. Of k0s, only etcd's data is backed up.

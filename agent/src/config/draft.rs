@@ -28,7 +28,7 @@ impl Section {
         Ok(())
     }
 
-    /// YAML reads the values in the notation of JSON.
+    /// The fields as lines of YAML. Values are written as JSON, which YAML reads too.
     fn text(&self, indent: &str) -> String {
         let line = |(name, value): &(&str, Value)| format!("{indent}{name}: {value}\n");
         self.0.iter().map(line).collect()

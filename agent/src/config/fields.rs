@@ -37,7 +37,7 @@ impl Field {
 pub(super) enum Form {
     /// A section with fields of its own.
     Section(&'static [Field]),
-    /// A list of such sections.
+    /// A list of sections with these fields.
     Sections(&'static [Field]),
     /// A list of texts. A single text counts as a list of one.
     Texts,

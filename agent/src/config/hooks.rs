@@ -33,7 +33,7 @@ pub struct HooksConfig {
     /// system's.
     #[serde(default)]
     pub ca_file: Option<PathBuf>,
-    /// A program and its arguments. It gets the same JSON on standard input. No shell is involved.
+    /// A program and its arguments, run without a shell. It gets the JSON on standard input.
     #[serde(default)]
     pub command: Option<Command>,
     /// The time limit for one attempt.
@@ -45,7 +45,7 @@ pub struct HooksConfig {
     /// Set: hooks are told when a namespace, a definition, or this many objects are deleted.
     #[serde(default)]
     pub deletions: Option<u32>,
-    /// `None`: this machine's sockets.
+    /// Replaces the network in simulations; `None`: this machine's sockets.
     #[serde(skip)]
     pub network: Option<std::sync::Arc<dyn holdfast_api::client::Network>>,
     /// Further webhooks.
@@ -224,8 +224,7 @@ impl HooksConfig {
         Ok(())
     }
 
-    /// Resolves relative paths against the file's directory.
-    /// The files with URLs, keys, headers and authorities.
+    /// The files with URLs, keys, headers and certificate authorities.
     pub(super) fn files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         let mut paths = vec![
             &mut self.url_file,

@@ -10,7 +10,7 @@ use std::path::Path;
 
 /// The file with systemd's machine id.
 const ID_FILE: &str = "/etc/machine-id";
-/// The part of it that is read.
+/// How much of the machine id's file is read.
 const LIMIT_BYTES: u64 = 256;
 
 /// The machine's id, if there is one, and the host name. Both are needed: a container has the id of

@@ -16,7 +16,7 @@ pub struct ObjectLockConfig {
     /// How far ahead locks are set.
     #[serde(with = "holdfast_policies::duration")]
     pub period: Duration,
-    /// Who can lift them.
+    /// The lock mode, which decides who can lift a lock.
     #[serde(default = "compliance")]
     pub mode: LockMode,
     /// The addresses of the stores to lock; left out: the vault and the replicas that are on S3.
@@ -51,7 +51,7 @@ impl VaultConfig {
 
     pub(super) fn check_object_lock(&self) -> Result<(), (&'static str, String)> {
         let Some(lock) = &self.object_lock else { return Ok(()) };
-        // Nobody can take back a compliance lock that a slip of the pen has set.
+        // The period is limited, because nobody can lift a compliance lock that a typo has set.
         if !(10..=400 * 86_400).contains(&lock.period.as_secs()) {
             return Err(("vault.objectLock.period", "10s to 400d".to_owned()));
         }

@@ -27,7 +27,7 @@ pub struct RunConfig {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Recovery {
-    /// It is.
+    /// The members recover by themselves.
     #[default]
     Automatic,
     /// The members wait for `holdfast member recover`.
@@ -42,9 +42,9 @@ pub struct RestoreFrom {
     pub file: Option<PathBuf>,
     /// The vault's address.
     pub url: Option<String>,
-    /// Its key file, if that is not the own vault's.
+    /// The key file of the source vault, if it differs from `vault.encryptionConfig`.
     pub encryption_config: Option<PathBuf>,
-    /// The cluster in it.
+    /// The cluster, if the source vault holds several.
     pub cluster_id: Option<String>,
 }
 
@@ -66,8 +66,8 @@ struct MemberRecord {
     unchecked: Option<serde::de::IgnoredAny>,
 }
 
-/// Whether this agent's member has yet to check that it has not started on old data. A record that
-/// cannot be read does not show that it has.
+/// Whether this agent's member has yet to check that it has not started on old data. If the
+/// member's record cannot be read, the check counts as not done.
 pub(crate) fn is_start_unchecked() -> bool {
     let Some(folder) = std::env::var_os(super::RUN_DATA_DIR).map(PathBuf::from) else {
         return false;

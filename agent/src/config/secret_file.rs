@@ -12,7 +12,7 @@ type Secret = Zeroizing<Vec<u8>>;
 
 static PIPES: Mutex<BTreeMap<PathBuf, Secret>> = Mutex::new(BTreeMap::new());
 
-/// At most one byte more than a document may have, which shows that the file is too long.
+/// Reads up to one byte more than a document may have, so that a file that is too long shows.
 pub(crate) fn read(path: &Path) -> io::Result<Secret> {
     let facts = path.metadata()?;
     if facts.is_file() {

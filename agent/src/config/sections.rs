@@ -54,8 +54,8 @@ pub struct EtcdConfig {
     /// The longest time without a new byte of the stream.
     #[serde(default = "defaults::stall", with = "holdfast_policies::duration")]
     pub stall_timeout: Duration,
-    /// The revision log and Holdfast's own server give only changes. After this time the whole
-    /// database is read again. 0s: always.
+    /// How often a backup reads the whole database, instead of only the changes in the revision
+    /// log. 0s: always.
     #[serde(default = "defaults::whole_reading", with = "holdfast_policies::duration")]
     pub whole_reading: Duration,
     /// The time limit for HashKV, which reads the member's whole database.
@@ -64,7 +64,7 @@ pub struct EtcdConfig {
     /// Keys of the v2 API, which no backup contains, are no reason for a warning.
     #[serde(default, deserialize_with = "super::values::switch")]
     pub ignore_v2_keys: bool,
-    /// `None`: this machine's sockets.
+    /// Replaces the network in simulations; `None`: this machine's sockets.
     #[serde(skip)]
     pub network: Option<std::sync::Arc<dyn holdfast_api::client::Network>>,
 }
@@ -90,19 +90,19 @@ pub struct VaultConfig {
     /// The cluster in the vault, by name or id. It is needed only if the vault holds several.
     #[serde(default)]
     pub cluster_id: Option<String>,
-    /// A Kubernetes EncryptionConfiguration. The first provider wraps new seeds; all providers can
-    /// open seeds.
+    /// A Kubernetes EncryptionConfiguration. The first provider wraps new data keys; all providers
+    /// can unwrap them.
     #[serde(default)]
     pub encryption_config: Option<PathBuf>,
-    /// The public half of the recovery key, `HFPUB-…`, as `holdfast vault recovery-key` prints it:
-    /// while the KMS is away, seeds are wrapped for it alone.
+    /// The public half of the recovery key, `HFPUB-…`, as `holdfast vault recovery-key` prints it.
+    /// While the KMS is away, data keys are wrapped for it alone.
     #[serde(default)]
     pub recovery_recipient: Option<RecoveryRecipient>,
     /// `none`: this vault was created without encryption.
     #[serde(default)]
     pub sealing: Sealing,
-    /// Records with these key prefixes are neither compressed nor stored together with others. The
-    /// same holds for values that Kubernetes encrypted.
+    /// Records with these key prefixes, and values that Kubernetes has encrypted, are neither
+    /// compressed nor stored together with others.
     #[serde(default = "defaults::sensitive", deserialize_with = "super::values::texts")]
     pub sensitive_prefixes: Vec<String>,
     /// The upload limit per second; left out: none.
@@ -207,7 +207,8 @@ pub struct DrillConfig {
     /// server.
     #[serde(default)]
     pub server_binary: Option<PathBuf>,
-    /// The kube-apiserver to start on the restored member, looked up likewise. Left out: none.
+    /// The kube-apiserver to start on the restored member. A name without a slash is looked up in
+    /// PATH. Left out: none.
     #[serde(default)]
     pub api_server_binary: Option<PathBuf>,
     /// The API server's EncryptionConfiguration, which must open every value. Left out: the keys in

@@ -22,7 +22,7 @@ pub struct Timings {
 }
 
 impl Timings {
-    /// Those of every agent outside of tests.
+    /// The waiting times outside of tests.
     pub const USUAL: Timings = Timings {
         outage_after: Duration::from_secs(30),
         handover_after: Duration::from_secs(10),

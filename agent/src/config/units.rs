@@ -17,7 +17,7 @@ const FIELDS: [&str; 5] = [
     "vault.objectLock.period",
 ];
 
-/// A setting with two readings.
+/// A duration whose `m` may be meant as minutes or as months.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ambiguous {
     /// Its path, such as `retention.within`.
@@ -27,8 +27,8 @@ pub struct Ambiguous {
 }
 
 impl Config {
-    /// Finds them in the file. Other nodes go on pruning, so they are told the longer reading.
-    /// A lock cannot be taken back, so its period stays in minutes.
+    /// Finds the ambiguous durations in the file and reads them as months, because other nodes go
+    /// on pruning by these values. A lock cannot be taken back, so its period stays in minutes.
     pub(super) fn lengthen_ambiguous(&mut self, file: &Node) {
         let as_months = |span: Duration| span.saturating_mul(31 * 24 * 60).min(duration::LONGEST);
         for field in FIELDS {

@@ -23,7 +23,7 @@ pub struct Receiver {
     pub ca_file: Option<PathBuf>,
 }
 
-/// The URL may be a secret.
+/// Shows only the name, because the URL may be a secret.
 impl std::fmt::Debug for Receiver {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Receiver({})", self.name())
@@ -55,7 +55,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// Those that the configuration can name.
+    /// The formats that a configuration can name.
     pub const ALL: [Format; 7] = [
         Format::Holdfast,
         Format::Slack,
@@ -66,7 +66,7 @@ impl Format {
         Format::Healthchecks,
     ];
 
-    /// As the configuration writes it.
+    /// The format's name in the configuration.
     pub fn name(self) -> &'static str {
         match self {
             Format::Holdfast => "holdfast",
