@@ -24,9 +24,9 @@ const HOOK_PROGRAM_EVERY: Duration = Duration::from_secs(2);
 
 /// The running threads.
 pub(crate) struct Background {
-    /// Asks them to finish.
+    /// Asks the threads to finish.
     shutdown: watch::Sender<()>,
-    /// Ends them at once.
+    /// Ends the threads at once.
     halt: watch::Sender<()>,
 }
 
@@ -101,7 +101,8 @@ impl Background {
     }
 }
 
-/// A missing hook is an alarm at once. Otherwise it would show only when it fails to deliver one.
+/// Raises an alarm as soon as the hook's program is missing. Otherwise that would show only when
+/// another alarm cannot be delivered.
 async fn watch_hook_program(context: &Context) {
     let mut attempts = context.attempts(Kind::HookProgram, "");
     while let Some(finding) = context.config.hooks.as_ref().and_then(preflight::hook_program) {

@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio::time::{sleep, timeout};
 
-/// How long the rows of `top` may delay a notification, and the log may delay them.
+/// How long reading the rows of `top`, and flushing the log for them, may delay a notification.
 const TOP_TIMEOUT: Duration = Duration::from_secs(20);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -31,11 +31,11 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 struct Examiner<'a> {
     context: &'a Context,
     doctor: Doctor,
-    /// The findings about space, and what filled etcd when they were new.
+    /// The ids of the findings about space, and a text on what filled etcd when they were new.
     top: (Vec<String>, String),
 }
 
-/// Never ends.
+/// Examines etcd, and reclaims its space when that is due. Never ends.
 pub(super) async fn watch(context: &Context, link: &LogLink, care: &CareConfig) {
     context.shared.lock().renews_room = care.reclaim.is_some() || care.on_no_space == Some(true);
     let reclaiming = ReclaimLink::default();
@@ -45,7 +45,7 @@ pub(super) async fn watch(context: &Context, link: &LogLink, care: &CareConfig) 
     );
 }
 
-/// For a single backup, whose status would otherwise say nothing of etcd.
+/// Examines etcd once, so that the status of a single backup has findings about etcd too.
 #[holdfast_vault::boxed(?Send)]
 pub(super) async fn examine_once(context: &Context) {
     Examiner::new(context, &context.config.care).examine(None).await;
@@ -65,7 +65,7 @@ async fn examine(context: &Context, link: &LogLink, care: &CareConfig, reclaimin
     loop {
         let is_due = due <= Instant::now();
         if is_due {
-            // With the pause below and the examination itself, that is within a minute.
+            // With the pause below and the time of an examination, etcd is examined once a minute.
             due = Instant::now() + timings.findings_poll * 3 / 4;
         }
         // Only the agent that has told its hooks of a finding can tell them of its end.
@@ -102,7 +102,7 @@ async fn examine(context: &Context, link: &LogLink, care: &CareConfig, reclaimin
     }
 }
 
-/// Whether another agent examines etcd, and tells all receivers of this one.
+/// Whether the log's writer examines etcd, and notifies all of this agent's receivers.
 fn is_left_to_writer(context: &Context, link: &LogLink) -> bool {
     link.role() == Role::Standby && !context.has_own_receivers()
 }
@@ -118,7 +118,8 @@ impl<'a> Examiner<'a> {
         }
     }
 
-    /// A new figure is stored only while the room is scarce. Without one, the old one is withdrawn.
+    /// Publishes the free disk space of this machine's member. It is updated only while space is
+    /// scarce, and withdrawn if it cannot be measured.
     fn publish_room(&self) {
         let measured = self.doctor.inspector.own_room();
         let known = &mut self.context.shared.lock().room;
@@ -133,7 +134,7 @@ impl<'a> Examiner<'a> {
         }
     }
 
-    /// Only a daemon has a `link`.
+    /// Examines etcd and publishes the findings. `link` is `None` outside of a daemon.
     async fn examine(&mut self, link: Option<&LogLink>) {
         let outvoted = Vec::from_iter(self.context.outvoted().iter().filter_map(|one| one.alarm()));
         let mut known = Vec::from_iter(
@@ -146,7 +147,7 @@ impl<'a> Examiner<'a> {
                 let stored = evidence.status.as_ref().and_then(Report::of).unwrap_or_default();
                 self.doctor.adopt_as_agent(stored, link.is_some());
             }
-            // Its own figure in the vault is older than the one that it measures.
+            // This agent's own figure in the vault is older than the one that it measures.
             let others = evidence.records.iter().filter(|one| one.agent != current.state.agent_id);
             self.doctor.inspector.learn_rooms(others, self.context.env.clock.now_ms());
             known.extend(current.not_compared.as_ref().map(|reason| {

@@ -27,7 +27,7 @@ use tokio::sync::oneshot;
 
 /// How long the daemon may take for a check without the network.
 const LOCAL_LIMIT: Duration = Duration::from_secs(60);
-/// The same with the network: five stores may each use up their retries.
+/// How long a check with the network may take: five stores may each use up their retries.
 const NETWORK_LIMIT: Duration = Duration::from_secs(1800);
 
 /// What to check.
@@ -36,7 +36,7 @@ const NETWORK_LIMIT: Duration = Duration::from_secs(1800);
 pub enum Check {
     /// The files, directories and programs that the configuration names.
     Machine,
-    /// Also etcd, the KMS plugins and the stores.
+    /// The checks of `Machine`, and also etcd, the KMS plugins and the stores.
     Connections {
         /// A random name for the objects below `doctor/`.
         token: String,
@@ -51,7 +51,7 @@ pub struct CheckRequest {
     check: Check,
     /// The client's configuration, as an absolute path.
     file: PathBuf,
-    /// Of its content. A daemon in a container may have another file at that path.
+    /// The SHA-256 of the file. A daemon in a container may have another file at the same path.
     sha256: Option<String>,
 }
 
@@ -60,9 +60,9 @@ pub struct CheckRequest {
 pub struct Report {
     /// Who has run the check.
     pub runner: Runner,
-    /// Empty for [`Check::Hooks`].
+    /// The findings about the configuration; empty for [`Check::Hooks`].
     pub findings: Vec<Finding>,
-    /// Only for [`Check::Hooks`].
+    /// The result for each hook; only for [`Check::Hooks`].
     pub hooks: Vec<HookTest>,
 }
 
@@ -77,7 +77,7 @@ pub enum Runner {
     },
     /// The operator's command.
     Command {
-        /// Why the daemon does not.
+        /// Why the daemon did not run the check.
         reason: String,
     },
 }
@@ -196,7 +196,8 @@ impl CheckRequest {
         }
     }
 
-    /// Also true if the daemon can no longer read its file, because that must fail the check.
+    /// Whether the request is about the daemon's `own` file. Also true if the daemon can no longer
+    /// read that file, because the check must then fail.
     fn is_about(&self, own: &Path) -> bool {
         let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
         real(own) == real(&self.file) && digest(own).is_none_or(|own| Some(own) == self.sha256)
@@ -219,7 +220,7 @@ impl fmt::Display for Runner {
     }
 }
 
-/// `None` also for a pipe, which cannot be read a second time.
+/// The SHA-256 of a file. `None` if it is unreadable or a pipe, which cannot be read twice.
 fn digest(file: &Path) -> Option<String> {
     let content = file.is_file().then(|| std::fs::read(file))?.ok()?;
     Some(hex(&sha256(&content)))

@@ -100,7 +100,7 @@ pub enum Cause {
     },
     /// A backup was completed.
     AfterBackup,
-    /// Some seeds are wrapped for the recovery key alone.
+    /// Some data keys are wrapped for the recovery key alone.
     WrapsMissing,
     /// A client requested it.
     Requested,
@@ -165,7 +165,7 @@ struct Retry {
     pause: SignedDuration,
 }
 
-/// Wraps are missing since this time.
+/// Since when data keys are wrapped for the recovery key alone, and the attempts to rewrap them.
 #[derive(Debug, Clone, Copy)]
 struct MissingWraps {
     since: Timestamp,
@@ -180,7 +180,7 @@ struct Shutdown {
 }
 
 impl Settings {
-    /// Those of a configuration on `machine`.
+    /// The settings that a configuration gives on this machine.
     pub fn of(config: &Config) -> Settings {
         let signed = |duration| SignedDuration::try_from(duration).unwrap_or(SignedDuration::MAX);
         let schedule = &config.schedule;
@@ -340,7 +340,7 @@ impl Cycle {
 
     fn next_actions(&mut self, now: Timestamp) -> Vec<Action> {
         match self.running {
-            // Otherwise the client might wait for hours.
+            // A drill makes way for a requested backup, or the client might wait for hours.
             Some((Job::Drill, _)) if self.backup_requested => {
                 return vec![Action::Abandon(Job::Drill)];
             }

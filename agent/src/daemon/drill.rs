@@ -32,7 +32,7 @@ pub trait Drill: Send + Sync {
 pub(crate) struct SandboxDrill(pub ConnectKms);
 
 impl DrillConfig {
-    /// What its drills use for Kubernetes data.
+    /// The options with which drills check Kubernetes data.
     pub fn kubernetes(&self, connect: ConnectKms) -> KubernetesOptions {
         KubernetesOptions {
             encryption_config: self.encryption_config.clone(),
@@ -61,7 +61,8 @@ impl Drill for SandboxDrill {
             limited.map_err(|_| too_long(config.timeout))?.map_err(|error| error.to_string())?;
         let outcome = Outcome::new(false);
         let mut report = outcome.take(noted);
-        // `status` objects to Secrets without a key. As a failed drill, they would fail `/healthz`.
+        // Other caveats, such as Secrets without a key, are only notes: `status` objects to them,
+        // and a failed drill would also fail `/healthz`.
         for caveat in outcome.caveats() {
             if caveat.kind() == Kind::SandboxLeft && report.passed() {
                 return Err(caveat.text().to_owned());

@@ -42,9 +42,9 @@ pub struct Worker {
     keyless: Keyless,
     /// The process ends after this backup, so nothing can wait in its spool.
     once: bool,
-    /// Somebody waits for the next backup, so the snapshot of another agent will not do.
+    /// Set if a client waits for the next backup. Another agent's snapshot will not do then.
     pub(crate) request: Option<BackupRequest>,
-    /// The kind of the last backup that has failed.
+    /// The kind of failure of the last backup that failed.
     pub(crate) backup_failure: Failure,
 }
 
@@ -52,7 +52,7 @@ pub struct Worker {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum BackupRequest {
     Plain,
-    /// It frees a full cluster, also one that cannot be told from a copy.
+    /// For `reclaim`. It is admitted even if the full cluster cannot be told from a copy.
     Reclaim,
     /// The cluster's history becomes the vault's newest, whoever else writes there.
     TakeOver,
@@ -172,7 +172,7 @@ impl Worker {
         }
     }
 
-    /// Whether the failed drill still counts, or has passed elsewhere since.
+    /// Fails while the last drill's failure stands, and succeeds once a drill has passed elsewhere.
     fn check_drills(&self) -> JobResult {
         let stands = self.context.shared.lock().state.drill_failure.is_some();
         let ending = if stands { Ending::Failed } else { Ending::Done };

@@ -46,7 +46,7 @@ const LONG_JOB: SignedDuration = SignedDuration::from_secs(15);
 
 /// How often the status in the vault names a newer log object.
 const LOG_END_EVERY: Duration = Duration::from_secs(300);
-/// The time limit for writing it when the agent stops.
+/// The time limit for writing the status when the agent stops.
 const LAST_STATUS_LIMIT: Duration = Duration::from_secs(2);
 
 /// The daemon's loop.
@@ -57,7 +57,7 @@ pub struct Daemon {
     cycle: Cycle,
     _lock: StateGuard,
     hooks: Option<HookNotifier>,
-    /// Whether it had a problem for the hooks when it last looked at its state.
+    /// Whether the last status for the hooks had a problem.
     had_problem: bool,
     status: StatusWriter,
     last_run_ms: Arc<AtomicI64>,
@@ -73,7 +73,7 @@ pub struct Daemon {
     reload: Option<Arc<dyn Reload>>,
     /// Checks of a new configuration.
     examined: JoinSet<Option<Accepted>>,
-    /// The configuration for which it is ending.
+    /// The new configuration, for which this daemon is ending.
     accepted: Option<Accepted>,
     is_stopping: bool,
 }
@@ -208,7 +208,7 @@ impl Daemon {
         background.stop().await;
         self.save_state();
         if was_active {
-            // With the last log object, so that its loss would show.
+            // The last status names the last log object, so that a loss of that object would show.
             self.log_end = None;
             let plan = Plan {
                 has_stopped: true,
@@ -317,7 +317,7 @@ impl Daemon {
         Event::Wake
     }
 
-    /// Ends as after SIGTERM. Of several configurations, the last one counts.
+    /// Ends the daemon as after SIGTERM, for a reload. Of several configurations, the last counts.
     fn end_for(&mut self, accepted: Option<Accepted>) -> Event {
         let Some(accepted) = accepted else { return Event::Wake };
         tracing::info!(running = ?self.cycle.running(), "Changing to the new configuration.");
@@ -486,7 +486,7 @@ impl Daemon {
         // What a job finds is reported when the job has ended. A job that hangs must not silence
         // the hooks and the status.
         let is_settled = since.is_none_or(|since| now.duration_since(since) > LONG_JOB);
-        // Before that, "no problem" would be a guess.
+        // Until the findings of other agents are read, "no problem" would be a guess.
         let has_looked = self.context.shared.lock().has_looked;
         if is_settled || !*self.link.is_in_backup.borrow() {
             self.save_state();
@@ -511,7 +511,8 @@ impl Daemon {
         notify(&[NotifyState::Status(&status)]);
     }
 
-    /// "All is well" speaks for the cluster, so it waits for a look at what others have found.
+    /// Passes the status to the hooks. "All is well" speaks for the whole cluster, so it waits
+    /// until the findings of other agents are read.
     fn update_hooks(&mut self, is_settled: bool, now: Timestamp) {
         let Some(hooks) = &self.hooks else { return };
         let status = self.context.hook_status(self.link.role() == Role::Standby, now);

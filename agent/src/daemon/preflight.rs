@@ -55,7 +55,7 @@ impl Finding {
         self.advice == CREATE
     }
 
-    /// The same for the outcome of a command, unless it is a pass.
+    /// The finding as a caveat for the outcome of a command; `None` for a pass.
     pub fn caveat(&self) -> Option<Caveat> {
         caveat_of(self.verdict, [&self.check, &self.detail, &self.advice])
     }
@@ -485,7 +485,7 @@ async fn store(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Findin
     findings
 }
 
-/// A shorter window cannot be taken back.
+/// Warns if the next prune would shorten the log's window, which cannot be taken back.
 async fn shorter_window(config: &Config, vault: &Vault) -> Option<Finding> {
     let recorded_ms = vault.head().revision_log.as_ref()?.window_ms;
     let nodes = nodes::read(vault.access(), vault.access().clock().now_ms()).await.ok()?;

@@ -24,10 +24,11 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(600);
 /// What the examination and the runs tell each other.
 #[derive(Default)]
 pub(super) struct ReclaimLink {
-    /// With etcd's revision.
+    /// The pressure and etcd's revision at the last examination.
     pub(super) seen: watch::Sender<(Pressure, i64)>,
     pub(super) is_running: Cell<bool>,
-    /// That of the last run, until an examination takes it. A failure has the pressure before it.
+    /// The last run's result, until an examination takes it. A failure has the pressure before the
+    /// run, and the error.
     pub(super) result: RefCell<Option<Result<(), (Pressure, String)>>>,
 }
 
@@ -40,7 +41,7 @@ impl ReclaimLink {
 struct LastRun {
     ended: Instant,
     seen: (Pressure, i64),
-    /// The time until the next one after a failure.
+    /// The pause before the next run, if this one has failed.
     pause: Duration,
     /// Whether it has failed before it disturbed any member.
     has_not_begun: bool,
@@ -58,7 +59,7 @@ impl LastRun {
     }
 }
 
-/// Never ends.
+/// Runs `reclaim` whenever its schedule or a lack of space calls for it. Never ends.
 #[holdfast_vault::boxed(?Send)]
 pub(super) async fn serve(context: &Context, link: &LogLink, care: &CareConfig, own: &ReclaimLink) {
     let (config, mut seen) = (&context.config, own.seen.subscribe());
@@ -73,7 +74,7 @@ pub(super) async fn serve(context: &Context, link: &LogLink, care: &CareConfig, 
         }
         let lacks_space = care.on_no_space == Some(true)
             && pressure >= Pressure::Urgent
-            // Otherwise the pressure is from before the last run.
+            // While a result waits to be examined, `pressure` is from before that run.
             && !own.has_result()
             && last.as_ref().is_none_or(|last| last.ended.elapsed() >= last.pause_at(now));
         let is_due = lacks_space || tick.is_some_and(|tick| tick <= looked);

@@ -30,7 +30,7 @@ pub trait Reload: Send + Sync {
     /// The file is wrong.
     fn read(&self) -> Result<Config, ConfigError>;
 
-    /// Takes over what the daemon does not, such as the level of the log.
+    /// Applies the settings that the daemon itself does not, such as the log level.
     fn apply(&self, config: &Config);
 }
 
@@ -40,7 +40,7 @@ pub struct Accepted {
     pub(super) client: Option<oneshot::Sender<Answer>>,
 }
 
-/// `None`: it was refused, and the client knows why.
+/// Checks the new configuration. `None`: it was refused, and the client was told why.
 pub(super) async fn examine(
     context: Context,
     reload: Arc<dyn Reload>,
@@ -64,7 +64,7 @@ pub(super) fn refuse(client: Option<oneshot::Sender<Answer>>, reason: String) {
 /// The configuration as its file has it now.
 pub(super) fn read_again(old: &Config, reload: &dyn Reload) -> Result<Config, String> {
     let mut new = reload.read().map_err(|error| error.to_string())?;
-    // They remember which variables of this process came from the file.
+    // The old credentials know which of the process's variables came from the file.
     new.vault.credentials = old.vault.credentials.with_new_servers();
     Ok(new)
 }
@@ -79,7 +79,7 @@ async fn check(context: &Context, reload: &dyn Reload) -> Result<Config, String>
     if let Some(finding) = preflight::on_this_machine(&new).iter().find(|it| failed(it)) {
         return Err(text(finding));
     }
-    // Its own port is free only when it has ended.
+    // The daemon's own port is not tried, because it is free only when the daemon has ended.
     if let Some(address) = new.listen.filter(|it| Some(it.port()) != old.listen.map(|it| it.port()))
     {
         drop(http::listen(address).await.map_err(|error| error.to_string())?);

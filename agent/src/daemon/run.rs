@@ -40,7 +40,7 @@ pub enum Mode {
     Daemon,
     /// One backup now, and the prune that follows it. If an agent runs already, it does the backup.
     Once,
-    /// The same, and the cluster's history becomes the vault's newest, whoever else writes there.
+    /// One backup that makes the cluster's history the vault's newest, whoever else writes there.
     TakeOver,
 }
 
@@ -56,7 +56,7 @@ pub struct Parts {
 }
 
 impl Parts {
-    /// On this machine, with drills of the restore library.
+    /// The parts for this machine, with drills in a sandbox.
     pub fn new(connect_kms: ConnectKms) -> Parts {
         let drill = Arc::new(SandboxDrill(connect_kms.clone()));
         Parts { env: Env::system(connect_kms), drill, reload: None }
@@ -231,7 +231,7 @@ pub async fn once(
     run_once(config, parts, terminate, BackupRequest::Plain).await
 }
 
-/// The same as the backup of `holdfast reclaim`.
+/// Runs the one backup that `holdfast reclaim` needs, without a prune.
 ///
 /// # Errors
 /// As [`once`].
@@ -243,8 +243,9 @@ pub async fn once_for_reclaim(
     run_once(config, parts, terminate, BackupRequest::Reclaim).await
 }
 
-/// Under `holdfast run`, only the member's own agent knows whether its data may be an old one.
-/// Without that agent, a backup needs an endpoint that is not such a member's.
+/// Waits for the agent of a member of `holdfast run`, since only it knows whether the member has
+/// started on old data. Without that agent, a backup needs a serving endpoint and a member that has
+/// checked its start.
 #[holdfast_vault::boxed(?Send)]
 async fn wait_for_agent_of_member(config: &Config) -> Result<(), AgentError> {
     let directory = &config.state_directory;
@@ -297,7 +298,7 @@ async fn run_once(
     worker.request = Some(request);
     let outcome =
         one_backup(&context, (&mut worker, request), state.run_history(), &mut terminate).await;
-    // The snapshots from before need their locks most while backups fail.
+    // The earlier snapshots need their object locks most while backups fail.
     if matches!(outcome, Err(AgentError::Job { .. })) && request != BackupRequest::Reclaim {
         tokio::select! {
             _ = locks::extend_once(&context) => {}
@@ -307,7 +308,7 @@ async fn run_once(
     if !matches!(outcome, Err(AgentError::Interrupted(_))) {
         let status = context.hook_status(false, context.env.clock.now());
         let (config, shared) = (&context.config, &context.shared);
-        // A daemon that should write the log is still missed.
+        // The status keeps the log's deadline, so that a missing daemon is still noticed.
         let has_log =
             context.vault.last_read().is_some_and(|it| !it.head().log_epochs().is_empty());
         let log = config.revision_log.filter(|_| has_log);

@@ -60,7 +60,7 @@ pub enum Request {
         /// Whether `reclaim` waits for it.
         #[serde(default, rename = "forReclaim", skip_serializing_if = "std::ops::Not::not")]
         is_for_reclaim: bool,
-        /// Whether the client reads [`Answer::FailedAs`]. One of release 0.2.0 does not.
+        /// Whether the client reads [`Answer::FailedAs`]. A client of release 0.2.0 does not.
         #[serde(default, rename = "withKind")]
         reads_kind: bool,
     },

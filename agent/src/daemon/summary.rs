@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::time::Duration;
 
-/// An agent answers first, and then writes its state file. So often is that read, 50 ms apart.
+/// How often the state file is read, 50 ms apart. An agent writes it only after its answer.
 const STATE_READS: usize = 60;
 
 /// The main facts about a completed backup.
@@ -63,8 +63,8 @@ impl BackupSummary {
         None
     }
 
-    /// An agent of an earlier release sends only texts. Its state file has the ids of the alarms,
-    /// and tells the warnings of the backup from the others. All that it does not clear counts.
+    /// Derives the shortfalls for an agent of an earlier release, which sends only texts. Each text
+    /// counts, unless the state file shows that it is not about this snapshot.
     fn judged_by(&self, state: Option<&AgentState>) -> Vec<Shortfall> {
         use Kind::{
             ClockSkew, CorruptCluster, LockedFallbackChains, LogIncident, NewTimeline,

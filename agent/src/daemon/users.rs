@@ -19,7 +19,7 @@ const CHECKS_PER_SNAPSHOT: u32 = 12;
 /// Limits the snapshots of a cluster whose users change all the time.
 #[derive(Debug, Default)]
 struct Limit {
-    /// The checks until the whole burst is allowed again.
+    /// The number of checks until a whole burst is allowed again.
     debt: u32,
 }
 
@@ -72,7 +72,7 @@ async fn ask(context: &Context, kept: &mut Option<Client>) -> Result<Users, Box<
     Ok(users)
 }
 
-/// Whether the newest snapshot has them.
+/// Whether the newest snapshot has these users and roles.
 #[holdfast_vault::boxed(?Send)]
 async fn are_stored(context: &Context, users: Users) -> Result<bool, Box<dyn Error>> {
     let mut vault = context.vault.current().await?;

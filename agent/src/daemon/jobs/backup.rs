@@ -82,7 +82,7 @@ impl Worker {
         context.shared.note_store("reading", false);
         let newest = vault.chain().catalogue().latest().map_or(0, |newest| newest.number);
         if let Err(error) = findings::examine(&context, vault, newest).await {
-            // A snapshot is worth more. The prune fails until they can be read.
+            // The backup goes on without these findings. Prunes fail until they can be read.
             tracing::warn!(%error, "Cannot read what drills and other agents have found.");
         }
         // Also on standby, because a prune or a pack may follow.
@@ -103,7 +103,8 @@ impl Worker {
         backup.is_for_reclaim = is_for_reclaim;
         let timeline = vault.head().timeline.clone();
         let mut report = run_or_store_waiting(&backup, vault, keyless.waiting.as_ref()).await?;
-        // A take-over that has begun a timeline, as after a recovery, answers no second question.
+        // If the take-over has begun a timeline, as after a recovery, it does not also give up the
+        // fallback chains.
         let takes_over = takes_over && (timeline.is_none() || vault.head().timeline == timeline);
         // A stream that has waited may be older than a fallback chain.
         let is_confirmed = report.is_confirmed && keyless.waiting.is_none();

@@ -55,10 +55,11 @@ impl Worker {
         }
     }
 
-    /// Gives the last report, and leaves its `target`.
+    /// Drills the newest state and then one further target. Gives the last report, and sets
+    /// `target` to what that report is about.
     async fn prove_all(&self, target: &mut DrillTarget) -> Proof {
         let config = self.context.config.drill.as_ref().ok_or("no drill is configured")?;
-        // The first drill follows the first backup, and needs the keys among the files.
+        // The first drill follows the first backup, and needs the keys in the node's stored files.
         files::wait_for_first(&self.context).await;
         // The drill must also prove that the configured keys open the vault.
         let mut vault = self.context.vault.open_cold().await?;
@@ -70,7 +71,7 @@ impl Worker {
         if failure_of(&newest, config).is_some() {
             return Ok(newest);
         }
-        // Its report ends earlier failures. If it cannot be read now, that is done later.
+        // The report just stored ends earlier failures. If reading it fails, a later look does.
         drop(findings::learn(&self.context, vault.chain()).await);
         let Some(next) = self.next_target(&vault).await? else { return Ok(newest) };
         tracing::info!(target = ?next, "The drill goes on.");
@@ -87,7 +88,7 @@ impl Worker {
         }
     }
 
-    /// Only the report on the newest state goes into the vault.
+    /// Runs one drill. Only the report on the newest state is stored in the vault.
     async fn prove(
         &self,
         vault: &mut Vault,
@@ -107,7 +108,7 @@ impl Worker {
         Ok(report)
     }
 
-    /// After a failure its damaged objects are replaced from the vault, for the next attempt.
+    /// Drills a replica. If that fails, heals the replica from the vault for the next attempt.
     async fn prove_replica(&self, vault: &mut Vault, address: &str, config: &DrillConfig) -> Proof {
         let index = self.replicas().iter().position(|known| known == address).unwrap_or_default();
         let place = (index + 1, vault.access().cluster());

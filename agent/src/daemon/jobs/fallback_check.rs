@@ -4,7 +4,7 @@
 //! it. That needs a snapshot that a quorum has confirmed after the listing. A chain that differs or
 //! cannot be compared is an alarm until it is marked, or until a person gives `--take-over`.
 //!
-//! A mark needs a proof, so later writes cannot end an alarm.
+//! A chain is marked only on proof, so later writes to the cluster cannot end an alarm.
 //!
 //! The chains are listed when the agent starts, once a day, in a requested backup, and while an
 //! open chain lacks its mark. In between, each backup asks for one object by name for each locked
@@ -28,11 +28,11 @@ use std::ops::Range;
 
 /// The time between two checks of all fallback chains.
 const CHECK_MS: i64 = 86_400_000;
-/// The same when one chain could not be checked.
+/// The time until the next check if one of the chains could not be checked.
 const RETRY_CHECK_MS: i64 = 3_600_000;
-/// Locked chains whose next commit is asked for in each backup.
+/// The most locked chains whose next commit each backup asks for.
 const MOST_ASKED: usize = 32;
-/// Chains that an alarm names.
+/// The most chains that an alarm names.
 const MOST_NAMED: usize = 3;
 
 /// What the last check of the fallback chains has found.

@@ -10,7 +10,8 @@ use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
 use std::collections::HashMap;
 
 const USERS: [&[u8]; 2] = [AUTH_USERS, AUTH_ROLES];
-/// With the count of their changes, which tells equal users of two moments apart.
+/// The buckets of users and roles, and `auth`, whose revision tells equal users of two moments
+/// apart.
 const ALL_AUTH: [&[u8]; 3] = [AUTH, AUTH_USERS, AUTH_ROLES];
 
 /// The results of comparisons, by the bodies of both snapshots. Each has read two whole databases.
@@ -18,7 +19,7 @@ const ALL_AUTH: [&[u8]; 3] = [AUTH, AUTH_USERS, AUTH_ROLES];
 pub(super) struct Comparisons(HashMap<[bytes::Bytes; 2], Descent>);
 
 impl Comparisons {
-    /// More results are not kept.
+    /// The most results that are kept.
     const LIMIT: usize = 4096;
 
     /// Why the vault's newest snapshot may not continue the newest of `fallback`; `None`: it does.
@@ -34,7 +35,8 @@ impl Comparisons {
             return Ok(Some(format!("the cluster is at revision {}", newest.revision)));
         }
         let earlier = fallback.reader(end.number).await?;
-        // Compactions have removed the least from the first snapshot that has reached the chain.
+        // Of the snapshots that have reached the fallback chain's revision, the first has lost the
+        // least to compactions.
         let first = (vault.chain().catalogue().entries())
             .find(|entry| entry.timeline_id == newest.timeline_id && entry.revision >= end.revision)
             .map_or(newest.number, |entry| entry.number);

@@ -13,7 +13,7 @@ use jiff::Timestamp;
 /// The shortest time between two new fallback chains: an hour, less what an hourly job may come
 /// early.
 const PAUSE_MS: i64 = 55 * 60_000;
-/// The same after a chain that never got a snapshot, because its process ended early.
+/// The pause after a fallback chain that never got a snapshot, because its process ended early.
 const UNFINISHED_PAUSE_MS: i64 = 10 * 60_000;
 
 /// Why another fallback chain may not begin yet.

@@ -3,7 +3,7 @@
 //! Nothing is ever stored unencrypted, and backups are not paused:
 //!
 //! - With a recovery key, snapshots go into a fallback chain or, if the vault is open already,
-//!   under its data seed. Only the recovery key opens them until the missing wraps are added.
+//!   under its data key. Only the recovery key opens them until the missing wraps are added.
 //! - Without a recovery key, the newest stream waits in the encrypted spool. Each scheduled backup
 //!   replaces it. It is stored when the KMS is back, if etcd gives no newer one. A process
 //!   that ends after one backup keeps nothing and says so.
@@ -272,7 +272,8 @@ impl Worker {
     }
 }
 
-/// What the state says about the cluster's own chain does not hold for a fallback chain.
+/// The state for a backup into a fallback chain. It keeps only the failed members, because the rest
+/// is about the cluster's own chain.
 fn state_for_fallback(context: &Context) -> AgentState {
     let failed_members = context.shared.lock().state.failed_members.clone();
     AgentState { failed_members, ..AgentState::default() }

@@ -24,9 +24,9 @@ const ORPHANS_EVERY_MS: i64 = 7 * 86_400_000;
 
 /// How far a prune has come.
 enum Pruned {
-    /// It has run; `orphans`: with the search for orphans.
+    /// The prune has run. `orphans`: whether it has searched for orphans too.
     Done { report: Box<PruneReport>, orphans: bool },
-    /// It has not begun, because it is not known what to keep.
+    /// The prune has not begun, because it is not known what to keep.
     WithoutPolicy(String),
 }
 

@@ -64,7 +64,7 @@ impl Worker {
 /// A drill that is due on standby.
 struct Turn<'a> {
     drills: &'a Schedule,
-    /// When the last one began.
+    /// When this agent's last drill began.
     last_ms: i64,
     timeout_ms: i64,
     needs_api_server: bool,
@@ -73,7 +73,7 @@ struct Turn<'a> {
 }
 
 impl Turn<'_> {
-    /// `None`: this agent steps in.
+    /// How the due drill ends, given the newest one that has `passed`. `None`: this agent runs it.
     fn ending(&self, passed: Option<&Report>, now_ms: i64) -> Option<Ending> {
         let next_after = |time_ms| {
             let next = self.drills.next_after(Timestamp::from_millisecond(time_ms).ok()?);

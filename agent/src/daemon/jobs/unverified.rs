@@ -27,12 +27,12 @@ impl Worker {
         earlier
     }
 
-    /// Everything was read back and matches what was sent.
+    /// Records that everything stored so far was read back and matches what was sent.
     pub(super) fn clear_unverified(&self) {
         self.context.shared.lock().state.unverified_from = None;
     }
 
-    /// Snapshot `number` was searched for damage, and everything before it was verified.
+    /// Records that snapshot `number` was searched for damage, and all before it were verified.
     pub(super) fn skip_searched(&self, number: u64) {
         self.context.shared.lock().state.skip_searched(number);
     }

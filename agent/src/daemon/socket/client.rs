@@ -37,7 +37,8 @@ pub async fn ask(directory: &Path, request: &Request) -> Result<Answer, AskError
     ask_at(directory, SOCKET, request).await
 }
 
-/// The same at the socket with this name.
+/// Sends a request to the socket `name` in a state directory, and waits for the answer while the
+/// process behind it lives.
 ///
 /// # Errors
 /// See [`AskError`].
@@ -51,7 +52,7 @@ pub async fn ask_at(
     let silence = async {
         loop {
             tokio::time::sleep(PING_EVERY).await;
-            // Every agent refuses this at once. One that is ending has closed its socket.
+            // A running agent refuses a ping at once. One that is ending has closed its socket.
             let ping = tokio::time::timeout(PING_TIMEOUT, exchange(directory, name, &"ping"));
             if ping.await.is_err() {
                 return PING_TIMEOUT;

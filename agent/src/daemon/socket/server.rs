@@ -51,7 +51,7 @@ impl Listener {
         Listener::bind_as(directory, SOCKET)
     }
 
-    /// The same for a socket with another name.
+    /// Opens the socket `name` in a state directory that the caller has locked.
     ///
     /// # Errors
     /// As [`Listener::bind`].
