@@ -6,7 +6,7 @@ use x509_parser::extensions::ParsedExtension;
 use x509_parser::pem::Pem;
 use zeroize::Zeroizing;
 
-/// Milliseconds since 1970. The first to expire is the least.
+/// When a certificate is valid, in milliseconds since 1970. Ordered by the time of expiry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Validity {
     pub(crate) until_ms: i64,
@@ -29,7 +29,7 @@ struct Name(Vec<u8>, Option<Vec<u8>>);
 const MAX_DEPTH: usize = 8;
 
 impl Link {
-    /// `None`: it is no certificate.
+    /// Parses a certificate in DER; `None` if it is none.
     pub(crate) fn of_der(der: &[u8]) -> Option<Link> {
         let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
         let [from_ms, until_ms] = [parsed.validity().not_before, parsed.validity().not_after]
@@ -55,14 +55,14 @@ impl Link {
         Ok(blocks.filter_map(|block| Link::of_der(&Zeroizing::new(block.contents))).collect())
     }
 
-    /// Whether it names this authority as its issuer. No signature is checked.
+    /// Whether `other` names this certificate as its issuer. No signature is checked.
     fn has_issued(&self, other: &Link) -> bool {
         let (Name(own, own_key), Name(named, named_key)) = (&self.subject, &other.issuer);
         own == named && own_key.as_ref().zip(named_key.as_ref()).is_none_or(|(a, b)| a == b)
     }
 
-    /// Those of the `authorities` on which it depends. Of an authority that was renewed, the last
-    /// to expire counts.
+    /// The `authorities` that this certificate depends on. If an authority was renewed, the version
+    /// that expires last counts.
     pub(crate) fn issuers<'a>(&'a self, authorities: &'a [Link]) -> impl Iterator<Item = &'a Link> {
         let issuer = |link: &&'a Link| {
             let all = authorities.iter().filter(|it| it.has_issued(link) && !link.has_issued(link));

@@ -128,7 +128,8 @@ pub async fn ask_members(
     ask_voters((client.members(), 0), source, record, stored, newest).await
 }
 
-/// The same among these `members`, and so many `silent` ones.
+/// Asks these `members` for a record and gives the verdict. `silent` is the number of further
+/// members that cannot be reached.
 pub(crate) async fn ask_voters(
     (members, silent): (&[Member], usize),
     source: &Choice,

@@ -21,12 +21,12 @@ use zeroize::Zeroizing;
 #[derive(Clone, Default)]
 pub struct HistoryEnd {
     pub(crate) revision: i64,
-    /// 0: unknown.
+    /// etcd's cluster id; 0: unknown.
     pub(crate) cluster_id: u64,
-    /// The last record of its revision; empty: unknown.
+    /// The last record of `revision`; empty: unknown.
     last_record: Zeroizing<Vec<u8>>,
     last_records: Sample,
-    /// The keys of its revision so far.
+    /// The keys written in `revision` so far.
     written: Vec<Vec<u8>>,
     /// The last keys that were deleted, each with a revision at which it existed.
     deleted: Vec<(Vec<u8>, i64)>,
@@ -38,12 +38,12 @@ pub struct HistoryEnd {
 pub enum Continuity {
     /// Nothing contradicts it.
     Continues {
-        /// The header of its answer.
+        /// The header of the member's answer.
         header: ResponseHeader,
-        /// Its compaction revision; -1: none.
+        /// The member's compaction revision; -1: none.
         compact_revision: i64,
     },
-    /// It has another one, for this reason.
+    /// The member has another history, for this reason.
     Differs(String),
 }
 
@@ -54,8 +54,8 @@ impl std::fmt::Debug for HistoryEnd {
 }
 
 impl HistoryEnd {
-    /// The end of the newest timeline's log with its last object, or else that of the newest
-    /// snapshot. A member must also have a snapshot that is later than the log.
+    /// The end of the newest timeline's log and the log's last object, or else the end of the
+    /// newest snapshot. If that snapshot is later than the log, a member must continue both.
     pub async fn of(
         vault: &Vault,
         log: &Log,
@@ -132,7 +132,8 @@ impl HistoryEnd {
         *self = HistoryEnd { revision, cluster_id: self.cluster_id, snapshot, ..Self::default() };
     }
 
-    /// Asks a member, which needs a quorum for that. An unknown relation does not stop the log.
+    /// Asks a member whether it continues this history, which needs a quorum. If nothing can be
+    /// compared, it counts as continuing, so that the log goes on.
     pub async fn ask(&self, member: &Member) -> Result<Continuity, ClientError> {
         let header = member.linearizable_header().await?;
         let compact_revision = compact_revision(member, -1, header.revision).await?;
@@ -156,7 +157,7 @@ impl HistoryEnd {
         (evidence.base.cluster_id, evidence.source.cluster_id) =
             (self.cluster_id, header.cluster_id);
         evidence.source.linearizable = true;
-        // Another history lacks a deleted key too, if it never had the key.
+        // A key that is absent at the end proves nothing, so it must exist before its deletion.
         let readable = compact_revision.max(1)..=at;
         for (key, revision) in self.deleted.iter().filter(|(_, then)| readable.contains(then)) {
             if member.check("Range", member.kv().range(read(key, *revision)).await)?.count == 0 {

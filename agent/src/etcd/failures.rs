@@ -14,7 +14,7 @@ const REMEMBERED_MS: i64 = 86_400_000;
 /// A limit above the number of members of any cluster.
 const MOST_MEMBERS: usize = 64;
 
-/// The reasons of outvoted members. The state file has nothing else to tell them by.
+/// The reason that is recorded for each kind of dissent. The state file stores only the text.
 const DISSENTS: [(Dissent, &str); 4] = [
     (Dissent::Silent, "it was silent when the others contradicted the vault"),
     (Dissent::Unordered, "it differs from the majority, and may have more revisions"),
@@ -86,7 +86,8 @@ impl FailedMember {
     }
 }
 
-/// Records a vote against a member. That it was ahead stands, also if the majority overtakes it.
+/// Records a vote against a member. A graver dissent that is already known stays, such as that the
+/// member was ahead before the majority overtook it.
 pub(crate) fn outvote(
     known: &mut Vec<FailedMember>,
     (id, endpoint): (u64, &str),
@@ -122,7 +123,7 @@ pub(crate) fn forget_silent(known: &mut Vec<FailedMember>) {
     known.retain(|one| one.dissent() != Some(Dissent::Silent));
 }
 
-/// The ballots of all other members.
+/// The ballots without those of `members`.
 pub(crate) fn without(ballots: &[Ballot], members: &[FailedMember]) -> Vec<Ballot> {
     ballots.iter().filter(|ballot| !members.iter().any(|one| one.is(ballot.id))).cloned().collect()
 }

@@ -55,7 +55,7 @@ pub(crate) struct OtherHashes {
     differing: Vec<u32>,
 }
 
-/// Asks every other member in the same scope.
+/// Asks every member but `first` for its hash at the revision of `hash`.
 pub(crate) async fn other_hashes(client: &Client, first: &Choice, hash: &HashKv) -> OtherHashes {
     let mut hashes = OtherHashes::default();
     let mut answered_ids = BTreeSet::from([first.status.member_id]);

@@ -8,11 +8,11 @@ use holdfast_vault::proto::{LeaseList, LogLease};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Leases by id. One without a time to live had ended when it was asked for.
+/// Leases by id. A lease without a TTL had already ended when etcd was asked for it.
 pub(crate) type KnownLeases = BTreeMap<i64, LogLease>;
 
-/// Asks for these leases. Each is unanswered in `known` until its answer has come, also if this is
-/// cancelled. One that has ended keeps the time that is known for it.
+/// Asks for these leases. Each counts as unanswered in `known` until its answer has come, even if
+/// the future is dropped. A lease that has ended keeps the TTL that is known for it.
 pub(crate) async fn learn(
     member: &Member,
     known: &RefCell<KnownLeases>,
@@ -39,7 +39,7 @@ async fn ask(member: &Member, id: i64) -> Result<LogLease, ClientError> {
     Ok(LogLease { id, ttl_seconds, remaining_seconds, ..LogLease::default() })
 }
 
-/// Lists all leases, and adds them to `known`. Those that it has an answer for are not asked for.
+/// Lists all leases, and adds them to `known`. Only unknown TTLs are asked for.
 pub(crate) async fn list(
     member: &Member,
     known: &RefCell<KnownLeases>,

@@ -104,7 +104,7 @@ pub enum NoMember {
         list_clusters(.0)
     )]
     TwoClusters(Vec<(String, u64)>),
-    /// As after `--force-new-cluster`, if the old members run again.
+    /// Two clusters have the same id, as when old members run again after `--force-new-cluster`.
     #[error("the endpoints belong to different clusters with the same id: {} and {} have other \
          leaders and other members; stop the old members, or correct etcd.endpoints", .0[0], .0[1])]
     Split([String; 2]),
@@ -253,7 +253,7 @@ pub fn corrupt_members(errors: &[String]) -> impl Iterator<Item = u64> {
     alarmed_members(errors, "CORRUPT")
 }
 
-/// The same for any alarm.
+/// Finds the members with this alarm in the errors of a Status; 0 if the alarm names none.
 pub(crate) fn alarmed_members(errors: &[String], alarm: &'static str) -> impl Iterator<Item = u64> {
     // Go prints the message with one space or two.
     let raised = errors.iter().filter(move |error| {
@@ -369,7 +369,7 @@ mod tests {
         }
         let message = choose(&survey).unwrap_err().to_string();
         assert!(["m1", "m2", "m3"].iter().all(|m| message.contains(&format!("{m} is silent"))));
-        // The same without a quorum.
+        // The member that failed is asked last without a quorum too.
         survey.tried.clear();
         survey.quorum_revision = None;
         assert_eq!(choose(&survey).unwrap().others.last().unwrap().endpoint, "m2");

@@ -34,7 +34,7 @@ pub async fn have_same_users(
     let roster = Roster::new(0, vec![one.clone(), other.clone()]);
     let ask = async |member| {
         let member = reach(config, &roster, member).await?;
-        // The revision on both sides of the names shows a change that was taken back meanwhile.
+        // Reading the auth revision before and after the names shows a change in between.
         let asking = async {
             let first = Users::ask(&member).await?;
             Ok::<_, ClientError>((first, users::names(&member).await?, Users::ask(&member).await?))
@@ -45,18 +45,18 @@ pub async fn have_same_users(
     if before == after { Ok(theirs == after) } else { Err("they are being changed".to_owned()) }
 }
 
-/// The last that a vault is known to have stored, even if damage keeps a restore from reaching it.
+/// The end of what a vault is known to have stored, even if damage keeps a restore from it.
 #[derive(Debug)]
 pub struct VaultEnd {
     records: HistoryEnd,
-    /// That of the log or the newest snapshot, whichever is later.
+    /// The last revision of the log or of the newest snapshot, whichever is later.
     pub revision: i64,
     /// Why the log may have had more.
     pub loss: Option<String>,
 }
 
 impl VaultEnd {
-    /// `has_log`: whether the configuration has one.
+    /// Reads the end of a vault. `has_log`: whether a revision log is configured.
     ///
     /// # Errors
     /// The store or the KMS has failed.
@@ -70,7 +70,7 @@ impl VaultEnd {
         let stored = runs.rfind(|run| !run.numbers.is_empty());
         let stored = stored.map(|run| (run.epoch(), run.numbers.end - 1));
         let readable = last.map(|last| (last.position.epoch, last.position.number));
-        // A log that is still written may have gone beyond that snapshot in one object.
+        // A log that is still written may have gone beyond the newest snapshot in its lost object.
         let loss = stored.filter(|_| stored > readable && (has_log || !is_overtaken)).map(
             |(epoch, number)| {
                 let name = vault.access().names().log(epoch, number);
@@ -85,7 +85,7 @@ impl VaultEnd {
         compact_revision <= self.revision && self.has_last_record()
     }
 
-    /// False if damage hides it, for example.
+    /// Whether the vault's last record is known. Damage can hide it, for example.
     pub fn has_last_record(&self) -> bool {
         !self.records.digest().is_empty()
     }

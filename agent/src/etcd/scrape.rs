@@ -5,19 +5,20 @@ use crate::config::EtcdConfig;
 use holdfast_api::client::probe;
 use std::time::Duration;
 
-/// The counters are since the member's start.
+/// The figures of one member. The counters begin at the start of its process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Scrape {
-    /// 0: there is no limit.
+    /// The backend quota in bytes; 0: there is no limit.
     pub(crate) quota: Option<u64>,
-    /// Those of the WAL, and the commits of the database.
+    /// The number of fsyncs of the WAL and commits of the database.
     pub(crate) fsyncs: u64,
-    /// Those that took over half a second.
+    /// How many of the `fsyncs` took over half a second.
     pub(crate) slow_fsyncs: u64,
-    /// The first leader counts too.
+    /// The number of leader changes, with the first leader.
     pub(crate) leaders: u64,
     pub(crate) defragmentations: u64,
-    /// Up to a second early, since Linux gives the time of its boot in seconds. 0: unknown.
+    /// When the process started; 0: unknown. It may be up to a second early, since Linux gives the
+    /// boot time in seconds.
     pub(crate) started_ms: i64,
     pub(crate) keys: u64,
     pub(crate) is_defragmenting: bool,
@@ -41,7 +42,7 @@ impl Scrape {
         found.map_err(|reason| format!("{url}/metrics: {reason}"))
     }
 
-    /// When that member's process started, by its own clock.
+    /// When the process of the member with this id started, by the member's own clock.
     pub(crate) async fn start_time(etcd: &EtcdConfig, url: &str, id: u64) -> Option<i64> {
         Scrape::ask(etcd, url, id, etcd.dial_timeout).await.ok()?.known_start()
     }

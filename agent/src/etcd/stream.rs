@@ -215,7 +215,8 @@ fn stalled(deadlines: Deadlines, seen: &Drained, empty_blobs: u64) -> SourceErro
 struct Assembly {
     spool: SpoolWriter,
     hash: Context,
-    /// The last blob, or the last ones if it is shorter than a digest.
+    /// The bytes that are held back because they may contain the digest: the last blob, and the end
+    /// of the one before if that blob is shorter than a digest.
     held: Bytes,
 }
 

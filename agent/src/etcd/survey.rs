@@ -42,7 +42,7 @@ pub fn connect(config: &EtcdConfig) -> Result<Client, ConnectError> {
     connect_with_limit(config, MESSAGE_LIMIT_BYTES)
 }
 
-/// Like [`connect`], for answers of up to `limit` bytes.
+/// A client as [`connect`] makes it, but for answers of up to `limit` bytes.
 ///
 /// # Errors
 /// As [`connect`].
@@ -55,7 +55,7 @@ pub(crate) fn settings(config: &EtcdConfig) -> Result<ClientConfig, ConnectError
     Ok(ClientConfig { max_message_bytes: MESSAGE_LIMIT_BYTES, ..client_config(config)? })
 }
 
-/// The settings of such a client.
+/// The client's settings from the configuration: endpoints, timeouts, TLS and login.
 ///
 /// # Errors
 /// The password cannot be read.

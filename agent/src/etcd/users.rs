@@ -9,7 +9,7 @@ use holdfast_core::buckets::SmallBuckets;
 use holdfast_vault::proto::Facts;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// The users, and the roles, whose grants are asked of etcd 3.4. Each takes a raft entry.
+/// The most users, and the most roles, whose grants etcd 3.4 is asked for. Each takes a raft entry.
 const MAX_ASKED: usize = 32;
 
 /// A value that changes with the users and roles.
@@ -17,23 +17,23 @@ const MAX_ASKED: usize = 32;
 pub(crate) enum Users {
     /// Whether authentication is on, and the number that each change raises.
     Revision(bool, u64),
-    /// etcd 3.4 tells no such number. This digest of names and grants misses a new password.
+    /// For etcd 3.4, which has no auth revision: a digest of names and grants, but not passwords.
     Digest(u64),
     /// etcd 3.4 has no users and no roles. It may have had some.
     Empty,
 }
 
 impl Users {
-    /// Those of a cluster that has never had any.
+    /// The value for a cluster that has never had users or roles.
     pub(crate) const NONE: Users = Users::Revision(false, 1);
 
-    /// Whether a snapshot is known to have them.
+    /// Whether a snapshot is known to have these users and roles.
     pub(crate) fn are_in(self, facts: &Facts, small: &SmallBuckets) -> bool {
         let stored = Users::Revision(facts.auth_enabled, small.auth_revision());
         self == stored || self == Users::Empty && facts.user_count == 0 && facts.role_count == 0
     }
 
-    /// Those of a running cluster.
+    /// Asks a running cluster for its value.
     pub(crate) async fn ask(member: &Member) -> Result<Users, ClientError> {
         match member.check("AuthStatus", member.auth().auth_status(AuthStatusRequest {}).await) {
             Ok(status) => Ok(Users::Revision(status.enabled, status.auth_revision)),

@@ -14,7 +14,7 @@ const MAX_LISTING_BYTES: usize = 1 << 20;
 
 /// What is wrong if there are such keys.
 pub(crate) const LEFT_OUT: &str = "etcd holds keys of its v2 API, which no backup contains";
-/// How to end that.
+/// What to do about keys of the v2 API.
 pub(crate) const ADVICE: &str = "move their application to the v3 API and delete them, or set \
     etcd.ignoreV2Keys in the agent's configuration (with `backup --to`: --ignore-v2-keys)";
 
@@ -61,7 +61,7 @@ pub(crate) async fn find(config: &EtcdConfig, client: &Client, version: &str) ->
     join_all(asked).await.into_iter().max().unwrap_or(V2Keys::None)
 }
 
-/// The warning of a backup. A member that gives no answer does not end an `earlier` one.
+/// The warning of a backup. If a member gives no answer, a warning that `was_present` stays.
 pub(crate) fn warning(found: V2Keys, was_present: bool) -> Option<String> {
     let text = format!("{LEFT_OUT}; {ADVICE}");
     match found {

@@ -9,12 +9,12 @@ use holdfast_vault::proto::HashKv;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Ballot {
     pub(crate) id: u64,
-    /// One for each pass of linearizable reads. A pass begins when the one before it has ended.
+    /// The revision of each pass of linearizable reads. A pass begins when the previous one ends.
     pub(crate) revisions: Vec<i64>,
     pub(crate) hash: Option<HashKv>,
 }
 
-/// Why a voter is outside the majority. A later finding replaces only an earlier variant.
+/// Why a voter is outside the majority. A finding replaces only one of an earlier variant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Dissent {
     /// It gave no answer when the others contradicted the vault.
@@ -28,7 +28,7 @@ pub(crate) enum Dissent {
 }
 
 impl Ballot {
-    /// `None`: nothing shows that it differs from the `majority`.
+    /// How this voter differs from the `majority`; `None` if nothing shows that it does.
     pub(crate) fn dissent(&self, majority: &[Ballot]) -> Option<Dissent> {
         let is_not_ahead = |other| self.reads_after(other).any(|(own, theirs)| own <= theirs);
         majority.iter().any(|other| other.differs(self)).then(|| match () {
@@ -48,7 +48,7 @@ impl Ballot {
         self.reads_after(other).any(|(own, theirs)| own < theirs)
     }
 
-    /// `None`: nothing proves either.
+    /// Whether two voters have the same data; `None` if neither answer is proven.
     pub(crate) fn agrees(&self, other: &Ballot) -> Option<bool> {
         if self.is_behind(other) || other.is_behind(self) {
             return Some(false);
@@ -61,7 +61,7 @@ impl Ballot {
     }
 }
 
-/// `None`: the hashes cover different revisions.
+/// Whether two hashes are equal; `None` if they cover different revisions.
 pub(crate) fn are_equal(one: HashKv, other: HashKv) -> Option<bool> {
     ((one.revision, one.compact_revision) == (other.revision, other.compact_revision))
         .then_some(one.hash == other.hash)

@@ -27,11 +27,11 @@ pub(crate) struct Voter {
 /// The voters of a cluster.
 #[derive(Clone, Default)]
 pub(crate) struct Voters {
-    /// The ids of all; empty: they are not known.
+    /// The ids of all voters; empty if they are not known.
     pub(crate) ids: Vec<u64>,
-    /// Those at a configured endpoint come first.
+    /// The voters that answered. Those at a configured endpoint come first.
     pub(crate) reached: Vec<Voter>,
-    /// Why the others were not reached.
+    /// For each voter that was not reached, the reason.
     pub(crate) failures: Vec<String>,
     /// How long a member may take for an answer other than a hash.
     limit: Duration,
@@ -42,7 +42,7 @@ impl Voters {
         Voters { ids, reached, failures: Vec::new(), limit }
     }
 
-    /// `serving` is an endpoint of `client` that has a quorum.
+    /// Lists the voters and connects to them. `serving` is an endpoint of `client` with a quorum.
     #[holdfast_vault::boxed(?Send)]
     pub(crate) async fn find(
         config: &EtcdConfig,
@@ -97,7 +97,7 @@ impl Voters {
         self.members(ids).iter().map(|member| member.endpoint().to_owned()).collect()
     }
 
-    /// The connections to those of these members that were reached.
+    /// The connections to the members with these ids, as far as they were reached.
     pub(crate) fn members(&self, ids: &[u64]) -> Vec<Member> {
         let wanted = self.reached.iter().filter(|voter| ids.contains(&voter.id));
         wanted.map(|voter| voter.member.clone()).collect()
@@ -117,7 +117,7 @@ impl Voters {
         self.ids.iter().copied().zip(answers).collect()
     }
 
-    /// The ballots of those that answer, without hashes.
+    /// The ballots of the voters that answer, without hashes.
     pub(crate) async fn read(&self) -> Vec<Ballot> {
         self.read_in_passes(if self.reached.len() > 1 { 2 } else { 0 }).await
     }
@@ -136,7 +136,7 @@ impl Voters {
         ballots
     }
 
-    /// The ballots with hashes. The members hash in turn, because upstream's blocks its writes.
+    /// The ballots with hashes. Members hash in turn, because upstream's etcd blocks writes then.
     #[holdfast_vault::boxed(?Send)]
     pub(crate) async fn vote(&self) -> Vec<Ballot> {
         let mut ballots = Vec::new();
