@@ -91,12 +91,12 @@ struct Log<'a> {
     link: &'a LogLink,
     config: RevisionLogConfig,
     shutdown: &'a Shutdown,
-    /// Renews the lease, also while this thread waits for the spool's disk.
+    /// The runtime that renews the lease, even while this thread waits for the spool's disk.
     shared: Handle,
     access: Arc<Access>,
     spool: Arc<LogSpool>,
     renewals: RefCell<election::Renewals>,
-    /// It outlasts a watch, since it remembers a missed lease.
+    /// The watch's pacing. It is kept across watches, because it remembers a missed lease.
     pace: RefCell<pacing::Pace>,
     /// An epoch whose writer has just been watched, and has added nothing.
     silent_epoch: Cell<u64>,
@@ -244,7 +244,7 @@ impl Log<'_> {
         self.link.has_writer_without_lease.send_replace(false);
         if self.link.role.send_replace(role) != role {
             tracing::info!(?role, "This agent's part in the revision log has changed.");
-            // A problem from before a restart has no duty in this role that would end it.
+            // Ends the problems from before a restart that no duty of the new role would end.
             let ended = match role {
                 Role::Undecided => &[][..],
                 Role::Active => &[Kind::LogWithoutLease],
@@ -255,7 +255,7 @@ impl Log<'_> {
         self.context.metrics.log.active.set(i64::from(role == Role::Active));
         if role == Role::Standby {
             self.link.has_rival.send_replace(false);
-            // The writer knows better.
+            // Only the log's writer knows the current recovery points.
             self.context.shared.lock().recovery_points_ms.clear();
         }
     }
@@ -271,9 +271,9 @@ impl Log<'_> {
                 Err(error) => Err(error),
             };
             self.set_role(Role::Undecided);
-            // If the store was away for all, the last writer has gone on in its spool. It notices
-            // within its pause between two attempts that the store is back, or, after a restart,
-            // with its next look for the vault.
+            // If the store was away for all agents, the last writer has gone on in its spool, and
+            // gets time to come first. It notices that the store is back after its pause between
+            // two attempts or, if it has restarted, when it next looks for the vault.
             patience = match ended {
                 Err(LogError::Open(_) | LogError::Chain(_)) => {
                     let timings = &self.context.config.timings;
@@ -288,7 +288,7 @@ impl Log<'_> {
         }
     }
 
-    /// Waits until there is a snapshot to continue, and no other agent does it.
+    /// Waits until the vault has a snapshot for the log to continue, and this agent is elected.
     async fn campaign(
         &self,
         patience: Duration,
@@ -303,7 +303,8 @@ impl Log<'_> {
         self.spool.emptied().await;
         tokio::time::sleep(patience).await;
         let client = {
-            // Its connections must not wait for this thread either.
+            // The lease's connections run on the shared runtime, so they never wait for this
+            // thread.
             let _shared = self.shared.enter();
             crate::etcd::survey::connect(&self.context.config.etcd)?
         };
@@ -313,7 +314,8 @@ impl Log<'_> {
             let remaining = lease.remaining().await?;
             self.renewals.borrow_mut().saw(remaining);
             match remaining {
-                // The log would get ahead of the start that the member has to compare with it.
+                // The member must first compare its start with the vault, which the log would
+                // change.
                 None if is_start_unchecked() => {
                     attempts.failed(UNCHECKED).await;
                     continue;

@@ -10,8 +10,8 @@ use holdfast_vault::care::Report;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::{Vault, status};
 
-/// Whether another agent has written the log, and no member is known to have a process that it has
-/// seen. A cluster must not get in by failing to answer.
+/// Whether this cluster may be a copy: another agent has written the log, and none of the etcd
+/// processes that it saw is known to run here. A cluster that fails to answer may be a copy too.
 #[holdfast_vault::boxed(?Send)]
 pub(super) async fn is_possible(
     context: &Context,

@@ -35,7 +35,7 @@ pub(super) const HEAD_START: Duration = Duration::from_secs(5);
 /// An agent that has held the lease for so long has taken over.
 const TAKEOVER: Duration = Duration::from_secs(30);
 
-/// The lease. Once it is kept, it is renewed until it is dropped.
+/// The lease that elects the log's writer. After `keep`, it is renewed until it is dropped.
 pub(super) struct Lease {
     pub(super) client: Client,
     id: i64,
@@ -70,7 +70,7 @@ impl Renewals {
         }
     }
 
-    /// Whether it was renewed a short time ago.
+    /// Whether the lease was renewed a short time ago.
     pub(super) fn is_recent(&self) -> bool {
         self.renewed.is_some_and(|renewed| renewed.elapsed() < TAKEOVER * 2)
     }
@@ -93,7 +93,7 @@ async fn grant(client: &Client, id: i64) -> Result<Grant, ClientError> {
     }
 }
 
-/// Ends when another agent has the lease. While etcd does not answer, nobody can take it.
+/// Renews the lease until another agent has it. While etcd does not answer, nobody can take it.
 async fn keep(client: Client, id: i64) {
     loop {
         tokio::time::sleep(RENEW_EVERY).await;
@@ -108,15 +108,14 @@ async fn keep(client: Client, id: i64) {
                 return;
             }
             Ok(Ok(_)) => {}
-            // The member may have sent its headers and then lost its leader. This chooses another
-            // one.
+            // The member may have sent its headers and then lost its leader, so choose another.
             _ => drop(timeout(RENEW_EVERY, client.serving()).await),
         }
     }
 }
 
 impl Lease {
-    /// Its renewals run on `runtime`.
+    /// A lease that is not granted yet. Its renewals will run on `runtime`.
     pub(super) fn new(client: Client, cluster: ClusterId, runtime: Handle) -> Lease {
         let id = cluster.as_bytes()[..7].iter().fold(0x48, |id, byte| id << 8 | i64::from(*byte));
         Lease { client, id, runtime, expiry: Cell::default(), renewing: None }
@@ -126,8 +125,8 @@ impl Lease {
         Ok(self.remaining().await?.is_some())
     }
 
-    /// The seconds that it has left; `None`: nobody has it. Asked first, because a refused grant is
-    /// an entry in etcd's raft log too.
+    /// The seconds that the lease has left; `None` if nobody has it. Ask this before a grant,
+    /// because even a refused grant is an entry in etcd's raft log.
     pub(super) async fn remaining(&self) -> Result<Option<i64>, ClientError> {
         let request = LeaseTimeToLiveRequest { id: self.id, keys: false };
         let answer = self.client.lease().lease_time_to_live(request).await;
@@ -142,7 +141,7 @@ impl Lease {
         Ok(answer)
     }
 
-    /// Renews it from now on, and asks for it whenever it does not exist.
+    /// Renews the lease from now on, and asks for it whenever it does not exist.
     pub(super) fn keep(&mut self) {
         self.renewing.get_or_insert_with(|| self.runtime.spawn(keep(self.client.clone(), self.id)));
     }
@@ -174,7 +173,7 @@ impl Lease {
         }
     }
 
-    /// Ends when another agent has held it for long enough to have taken over.
+    /// Ends when another agent has held the lease for long enough to have taken over.
     pub(super) async fn until_taken_over(&self) {
         let mut free_at = Instant::now();
         while free_at.elapsed() < TAKEOVER {

@@ -87,7 +87,7 @@ fn revision_of(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }
 
-/// The content of an event's record. That of a deletion has only the key.
+/// An event's record as etcd stores it. The record of a deletion has only the key.
 pub(super) fn stored(event: &Event) -> KeyValue<'_> {
     match &event.kv {
         Some(kv) if event.is_delete() => KeyValue { key: &kv.key, ..KeyValue::default() },

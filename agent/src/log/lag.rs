@@ -1,5 +1,5 @@
-//! Raises a problem while the vault's log is overdue. The problems of the single duties name a
-//! cause, but each ends when its duty works again, before the vault has caught up.
+//! Raises a problem while the vault's log is overdue. The problems of the watch and the upload name
+//! a cause, but they end as soon as those work again, before the vault has caught up.
 
 use super::{LogLink, Role};
 use crate::context::Context;
@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout};
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// Never ends.
+/// Watches the age of the stored log. Never ends.
 pub(super) async fn watch(context: &Context, link: &LogLink, overdue: Duration) {
     let mut attempts = context.attempts(Kind::LogLag, "");
     let (mut due_since, mut stored) = (Instant::now(), link.complete_at.subscribe());

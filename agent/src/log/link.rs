@@ -12,14 +12,14 @@ use tokio::sync::Notify;
 use tokio::sync::watch::Sender;
 use tokio::time::Instant;
 
-/// The shared values.
+/// The values that the log shares with the rest of the agent.
 #[derive(Debug, Default)]
 pub struct LogLink {
     pub(super) role: Sender<Role>,
     pub(super) incident: Sender<Option<Incident>>,
     /// The newest log object that this agent has stored, and its last revision.
     pub(crate) stored_place: Sender<Option<(Place, i64)>>,
-    /// Up to when that object has all writes.
+    /// The moment up to which the stored log has all writes.
     pub(super) complete_at: Sender<Option<Instant>>,
     /// Whether the vault's store has not taken the log for a while.
     pub(super) is_store_away: Sender<bool>,
@@ -49,14 +49,14 @@ pub struct LogLink {
 /// Who writes the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// Nobody is known to: there is no log, or no quorum.
+    /// No writer is known: there is no log, or no quorum.
     #[default]
     Undecided,
     Standby,
     Active,
 }
 
-/// Something that only a whole reading of the database puts right.
+/// A fault of the log that only a snapshot of the whole database puts right.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Incident {
     pub(crate) text: String,
@@ -70,7 +70,7 @@ pub(crate) struct Incident {
 #[derive(Debug, Clone)]
 pub(crate) struct Sealed {
     pub(crate) place: Place,
-    /// The recovery point that it gives; 0: none.
+    /// The time up to which the log is complete with this object; 0: it gives no recovery point.
     pub(crate) complete_ms: i64,
     /// Its last revision.
     pub(crate) through: i64,

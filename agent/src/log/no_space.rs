@@ -33,14 +33,14 @@ impl Log<'_> {
     }
 
     async fn wait_for_silence(&self, lease: &Lease, vault: &mut Vault) -> Result<bool, LogError> {
-        // A revision of this cluster that the log lacked, and the writer's sign of life since. One
-        // that has kept its pace and still lacks the revision follows another cluster.
+        // A revision of this cluster that the log lacked, and the writer's sign of life since. A
+        // writer that has kept its pace and still lacks that revision follows another cluster.
         let mut lacked = None::<(i64, String)>;
         let mut attempts = self.context.attempts(Kind::LogWithoutLease, "");
         loop {
             let (end, _) =
                 HistoryEnd::of(vault, &log::Log::list_ends(vault.chain()).await?).await?;
-            // The takeover refuses a cluster that differs or was refused, while the writer lives.
+            // If this cluster differs or was refused, the takeover stops it while the writer lives.
             let Continuity::Continues { header, .. } = self.continuity(&end, &lease.client).await?
             else {
                 return Ok(true);

@@ -30,7 +30,7 @@ pub(super) struct Pace {
     began: Instant,
     responses: u32,
     bytes: u64,
-    /// The verdict on the last window.
+    /// Whether the last window had enough responses for pauses, and not too many bytes.
     is_steady: bool,
     missed_lease: Option<Instant>,
 }

@@ -29,15 +29,16 @@ pub(super) struct Recorder<'a> {
     pub(super) log: &'a Log<'a>,
     pub(super) writer: LogWriter,
     pub(super) object: LogObject,
-    /// The last revision that it has.
+    /// The end of the history that has been recorded so far.
     pub(super) end: HistoryEnd,
-    /// The watch and the lists fill it, and each list removes the leases that have ended.
+    /// The known leases. The watch and the lists add to them, and each list removes the ended ones.
     pub(super) leases: Rc<RefCell<KnownLeases>>,
     /// The leases that the object's records name, each with its first revision.
     pub(super) used_leases: BTreeMap<i64, i64>,
-    /// Those that it names after its last deletion.
+    /// The leases that the object's records name after its last deletion.
     pub(super) current_leases: BTreeSet<i64>,
-    /// When each was last named again after a deletion. An older list may know another grant.
+    /// The revision at which each lease was last named again after a deletion. An older list may
+    /// know another grant of the same id.
     reused_leases: BTreeMap<i64, i64>,
     /// When the object got its first revision.
     pub(super) unsealed_since: Option<Instant>,
@@ -55,7 +56,7 @@ pub(super) struct Recorder<'a> {
     deletions: Option<Watch>,
 }
 
-/// An empty object with what each one takes over from the one before.
+/// An empty log object that continues `before`, whose history has this `end`.
 fn following(before: &LogObject, end: &HistoryEnd) -> LogObject {
     LogObject {
         after_revision: end.revision,
@@ -102,7 +103,7 @@ impl<'a> Recorder<'a> {
         }
     }
 
-    /// The last revision that it has.
+    /// The last revision that has been recorded.
     pub(super) fn through(&self) -> i64 {
         self.end.revision
     }
@@ -165,8 +166,8 @@ impl<'a> Recorder<'a> {
         self.object.late_through = self.object.late_through.max(revision);
     }
 
-    /// Takes a list of all leases. It is stored if it has changed, or answers for a lease whose TTL
-    /// the log lacks. The first list of an epoch does that for the epoch before.
+    /// Takes a list of all leases. It is stored if it has changed, or if it has a TTL that the log
+    /// lacks. The first list of an epoch may have TTLs that the epoch before lacks.
     pub(super) fn add_leases(&mut self, list: LeaseList) {
         let is_listed = |id: &i64| list.leases.binary_search_by_key(id, |lease| lease.id).is_ok();
         self.leases.borrow_mut().retain(|id, _| self.used_leases.contains_key(id) || is_listed(id));

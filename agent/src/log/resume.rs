@@ -26,7 +26,7 @@ const LAST_COPY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A replica that has this agent's epoch up to the last object that was sealed.
 pub(super) struct Replica<'a> {
-    /// As the configuration has it.
+    /// The replica's address as the configuration has it.
     address: &'a str,
     pub(super) vault: Vault,
 }
@@ -75,7 +75,7 @@ async fn catch_up(
     if copied > last {
         return Err("it has later objects than this agent's disk".into());
     }
-    // The last one is compared, also if the replica has it.
+    // The last object is compared even if the replica has it already.
     for number in (copied + 1).min(last)..=last {
         let bytes =
             spool.read((epoch, number)).ok_or("it lacks an object that only the vault has")?;

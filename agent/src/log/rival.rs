@@ -89,7 +89,7 @@ async fn writer_sign(context: &Context, vault: &mut Vault) -> Result<Option<Stri
     })))
 }
 
-/// `None`: no writer lives, or it renews the lease in this cluster.
+/// The log's writer in another cluster; `None` if no writer lives, or it renews the lease here.
 async fn twin(
     context: &Context,
     vault: &mut Vault,
@@ -121,7 +121,7 @@ pub(crate) async fn is_full(client: &Client) -> bool {
     has_no_space(client).await.unwrap_or(false)
 }
 
-/// `None`: etcd does not answer.
+/// Whether etcd has the alarm NOSPACE; `None` if it does not answer.
 async fn has_no_space(client: &Client) -> Option<bool> {
     let status = client.maintenance().status(StatusRequest {}).await.ok()?;
     Some(alarmed_members(&status.get_ref().errors, "NOSPACE").count() > 0)
@@ -140,7 +140,7 @@ pub(super) async fn evidence(
     watch(vault, proof, |silence| (silence <= log.overdue()).then(|| time(silence))).await
 }
 
-/// The same for `holdfast run`.
+/// Watches the log for a sign of life of its writer, for `holdfast run`.
 ///
 /// # Errors
 /// The store or the KMS has failed.
@@ -151,8 +151,8 @@ pub async fn evidence_of_any_cluster(
     evidence(config, vault, Proof::ClockOrPace).await
 }
 
-/// The same for a cluster that is written to all the time, as that of Kubernetes is. It waits only
-/// if the last object is a few seconds old.
+/// Watches the log for a sign of life of a cluster that is written to all the time, as under
+/// Kubernetes. It waits only if the last log object is a few seconds old.
 ///
 /// # Errors
 /// The store or the KMS has failed.
@@ -166,7 +166,8 @@ pub async fn evidence_of_busy_cluster(
     .await
 }
 
-/// `time`: for how long, after a silence of this length.
+/// Watches the log for a sign of life. `time` says how long to watch a log that has been silent for
+/// a given time, or `None` for not at all.
 async fn watch(
     vault: &mut Vault,
     proof: Proof,
@@ -208,7 +209,7 @@ async fn watch(
                     "the agent on {host} stored revision {revision} at {time}"
                 )));
             }
-            // A spool runs empty, but a living writer goes on.
+            // A late object may come from a spool. Only a living writer goes on after that.
             Ok(_) => {
                 watch = began.elapsed() + time(Duration::ZERO).unwrap_or_default();
                 (number, is_over) = (number + 1, false);
@@ -219,7 +220,8 @@ async fn watch(
                 let pause = (began.elapsed() / 2).clamp(ASK_EVERY, LONGEST_PAUSE);
                 tokio::time::sleep(pause.min(left)).await;
                 vault.refresh().await?;
-                // Whoever has begun a new epoch has asked the same question, or is that writer.
+                // The agent that began a new epoch has made this check too, or is the writer
+                // itself.
                 if current_epoch(vault.head()).is_none_or(|now| now.epoch != epoch.epoch) {
                     break;
                 }

@@ -12,7 +12,7 @@ const IDLE_CHECK_EVERY: Duration = Duration::from_secs(45);
 const MOST_AT_ONCE: u64 = 32;
 
 impl Log<'_> {
-    /// Has the store's monitor look when an object that was stored is gone. Never ends.
+    /// Asks the store's monitor for a check when a stored log object is gone. Never ends.
     pub(super) async fn watch_for_rollback(&self) {
         let mut stored = self.link.stored_place.subscribe();
         let mut previous: Option<Place> = None;
@@ -29,12 +29,12 @@ impl Log<'_> {
             if is_lost {
                 self.link.check_wanted.send_replace(());
             }
-            // One loss is enough for one look.
+            // A loss is reported to the monitor only once.
             previous = (!is_idle || previous.is_some() && !is_lost).then_some(last);
         }
     }
 
-    /// A store that is away is reported by the upload.
+    /// Whether one of these objects is gone or empty. The upload reports a store that is away.
     async fn is_any_lost(&self, places: &[Place]) -> bool {
         for &(epoch, number) in places {
             let name = self.access.names().log(epoch, number);

@@ -21,9 +21,10 @@ const SKEW_MS: i64 = 10_000;
 /// What counts as a sign of life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Proof {
-    /// It never misses a living writer, but takes a spool for one if its clock is ahead.
+    /// A recent time or a steady pace. This never misses a living writer, but mistakes a spool for
+    /// one if the writer's clock is ahead.
     ClockOrPace,
-    /// It takes longer, and also shows that the writer has no backlog.
+    /// Only a steady pace. This takes longer, but also shows that the writer has no backlog.
     Pace,
 }
 
@@ -51,7 +52,7 @@ impl Signs {
         Signs { proof, last_ms, began_ms, paced_since: None }
     }
 
-    /// Takes the next object, which is seen so long after the beginning of the watch.
+    /// Whether the `next` object shows a living writer. `seen` is the time since the watch began.
     pub(super) fn shows_life(&mut self, next: &LogObject, seen: Duration) -> bool {
         let is_new = next.complete_ms > self.last_ms.max(self.began_ms - SKEW_MS);
         // If the writer's clock was set back, nothing shows that the object is late.

@@ -16,17 +16,17 @@ const START_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) enum Source {
     /// Nothing speaks against it.
     Sound,
-    /// It differs from these members; empty: none of them answers.
+    /// The member differs from these others; empty if none of them answers.
     Differs(Vec<Member>),
 }
 
 impl Log<'_> {
-    /// Judges the endpoint of `client` that serves, and has this id.
+    /// Compares the member `serving`, which has this `id`, with the other voters.
     #[holdfast_vault::boxed(?Send)]
     pub(super) async fn check_source(&self, client: &Client, serving: &Member, id: u64) -> Source {
         let etcd = &self.context.config.etcd;
         let limit = if self.is_outvoted(id) { etcd.dial_timeout } else { START_TIMEOUT };
-        // The log is worth more than a comparison that fails, which each backup reports.
+        // If the comparison fails, the log goes on. Each backup reports such a failure.
         let voters = Voters::find(etcd, client, serving, limit).await.unwrap_or_default();
         self.judge(&voters, &voters.read().await, id)
     }

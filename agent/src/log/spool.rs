@@ -4,11 +4,11 @@
 //! spool counts as full, so a full disk does not stop the log while the store works. The same holds
 //! if it would take the room that the member of `holdfast run` needs.
 //!
-//! The newest object stays as `<epoch>-<number>.stored` after its upload. So the folder always has
-//! the last object that this agent has sealed, or else none of that kind.
+//! The newest object stays as `<epoch>-<number>.stored` after its upload. So the folder has either
+//! the last object that this agent has sealed, or no `.stored` file.
 //!
-//! The newest stored objects can stay in memory. A replica that is behind them when the store goes
-//! away could get them nowhere else, and the log after a hole is of no use to it.
+//! The newest stored objects can stay in memory. If the store goes away, a replica that lacks them
+//! could get them nowhere else, and the log after a hole is of no use to it.
 
 use crate::etcd::needed_room;
 use bytes::Bytes;
@@ -129,7 +129,7 @@ impl LogSpool {
             place.take_if(|earlier| queue.stored == Some(*earlier));
             false
         });
-        // If the file stays, a replica has later objects than it, and so refutes it.
+        // A file that stays does no harm: a replica with later objects shows it to be outdated.
         let _ = place.map(|earlier| fs::remove_file(self.stored_path(earlier)));
     }
 
@@ -158,7 +158,7 @@ impl LogSpool {
             let seed = places
                 .iter()
                 .find_map(|place| Header::parse(&self.read(*place)?, name).ok()?.data_seed);
-            // Objects without records name no seed.
+            // Objects without records name no data key, so the host decides for them.
             if seed
                 .map_or(listed.host_name() != host, |seed| seed.to_bytes() != listed.data_seed_id)
             {
@@ -206,7 +206,7 @@ impl LogSpool {
 
     /// The bytes of an object; `None`: it has left the spool, or is damaged.
     pub(crate) fn read(&self, place: Place) -> Option<Bytes> {
-        // In this order, since an object is kept before its file is removed.
+        // Memory is tried after the file, because an object is kept before its file is removed.
         self.read_waiting(place)
             .or_else(|| self.queue.borrow().kept.get(&place).cloned())
             .or_else(|| read_sound(&self.stored_path(place)))

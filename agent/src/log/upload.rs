@@ -16,7 +16,7 @@ const FIRST_LIMIT: Duration = Duration::from_secs(10);
 const BUNDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Log<'_> {
-    /// Never ends.
+    /// Uploads the spool's objects, oldest first. Never ends.
     pub(super) async fn upload(&self) {
         let (store, metrics) = (self.access.store(), &self.context.metrics.log);
         let mut attempts = self.context.attempts(Kind::LogUpload, "");

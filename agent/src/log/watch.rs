@@ -38,11 +38,11 @@ use tokio::time::{Instant, MissedTickBehavior, timeout};
 const MESSAGE_LIMIT_BYTES: usize = 64 << 20;
 /// The most revisions in a response.
 const RESPONSE_REVISIONS: i64 = 1_000;
-/// So many deletions in one response take upstream's etcd about a second to split.
+/// Upstream's etcd takes about a second to split a response with this many deletions.
 const FRAGMENTED_DELETIONS: i64 = 10_000;
 /// How long revisions wait beyond their time for a read or for a lease.
 const MAX_DELAY: Duration = Duration::from_millis(500);
-/// After this many faults at one revision, it counts as lost.
+/// After this many faults at one revision, that revision counts as lost.
 const FAULTS: u32 = 3;
 
 /// Why a watch has ended.
@@ -78,7 +78,7 @@ enum Interruption {
     Seal(#[from] ChainError),
 }
 
-/// Everything that etcd had acknowledged at this time has at most this revision.
+/// A linearizable read: all that etcd had acknowledged at `time_ms` has at most this `revision`.
 #[derive(Clone, Copy)]
 struct Mark {
     revision: i64,
@@ -125,7 +125,7 @@ impl Recorder<'_> {
                 )?,
                 Interruption::CaughtUp => continue,
                 Interruption::Drained => return Ok(End::Drained),
-                // Another agent may reach one.
+                // Another agent may reach a member of the majority.
                 Interruption::NoSoundMember => break,
                 Interruption::Fault(WatchFault::TooLarge(revision)) => {
                     self.skip_to(revision, text.clone())?;
@@ -155,13 +155,13 @@ impl Recorder<'_> {
             if is_last_attempt {
                 break;
             }
-            // At a stop, etcd may be back already.
+            // When the agent stops, it makes one last attempt, because etcd may be back already.
             is_last_attempt = self.log.shutdown.unless(attempts.failed(text)).await.is_none();
         }
         Ok(End::Over)
     }
 
-    /// Asks for fragments until it has revision `fragments_through`.
+    /// Runs one watch until it is interrupted. It asks for fragments up to `fragments_through`.
     async fn follow(
         &mut self,
         fragments_through: i64,
@@ -265,7 +265,8 @@ impl Recorder<'_> {
         })
     }
 
-    /// While the spool is full, etcd keeps the revisions, until it compacts them.
+    /// Seals the object, and waits while the spool is full. Meanwhile etcd keeps the revisions,
+    /// until it compacts them.
     async fn seal_and_wait(&mut self) -> Result<(), ChainError> {
         self.seal()?;
         self.log.spool.has_room().await;
@@ -309,7 +310,7 @@ impl Recorder<'_> {
         let responses = timeout(self.log.context.config.etcd.request_timeout, watching).await;
         let responses =
             member.check("Watch", responses.map_err(|_| Interruption::Silent(through + 1))?)?;
-        // Asked second, because the watch ends if etcd is replaced from now on.
+        // The history is compared after the watch is open, so that a later swap of etcd ends it.
         let (header, compact_revision) = match self.end.ask(member).await? {
             Continuity::Continues { header, compact_revision } => (header, compact_revision),
             Continuity::Differs(reason) => return Err(Interruption::OtherHistory(reason)),
@@ -353,12 +354,13 @@ impl Recorder<'_> {
         }
         let events = revisions.iter().flat_map(|revision| &revision.events);
         let earlier = session.lacks_leases.then(|| self.used_leases.keys().copied());
-        // Once for each object, and again after a deletion, which may have been a revocation.
+        // A lease is asked for once in each object, and again after a deletion, which may have been
+        // its revocation.
         let has_deletion = events.clone().any(|event| event.is_delete());
         let used = events.map(|event| stored(event).lease);
         let new = used.clone().filter(|id| has_deletion || !self.current_leases.contains(id));
         let ids = new.chain(earlier.into_iter().flatten());
-        // At once, because a lease may end soon.
+        // The TTLs are asked for at once, because a lease may end soon.
         let learned = timeout(MAX_DELAY, leases::learn(member, &self.leases, ids)).await;
         session.lacks_leases = !matches!(learned, Ok(Ok(())));
         if used
@@ -382,7 +384,7 @@ fn is_too_large(status: &tonic::Status) -> bool {
     status.code() == tonic::Code::OutOfRange
 }
 
-/// `compacted`: the compaction revision so far.
+/// Takes a mark at each interval `every`. `compacted` is the compaction revision known so far.
 fn marks(
     member: &Member,
     clock: &WallClock,
