@@ -7,7 +7,7 @@ use std::fmt::Display;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The shortest time between two causes in the log.
+/// The shortest time between two log lines about different causes.
 const LOG_EVERY: Duration = Duration::from_secs(5);
 
 /// The attempts of one duty. Dropping it ends the problem that it has raised, because the duty is
@@ -23,7 +23,7 @@ pub(crate) struct Attempts<'a> {
     raised: Option<String>,
     /// The cause that was last logged, and when.
     logged: Option<(String, Instant)>,
-    /// Whether the map may still have the problem from before these attempts.
+    /// Whether the agent may still have this problem from before these attempts.
     is_first: bool,
     /// Whether only later attempts end the problem.
     is_handed_over: bool,
@@ -76,7 +76,7 @@ impl<'a> Attempts<'a> {
         self.since.map(|since| since.elapsed()).unwrap_or_default()
     }
 
-    /// Whether the map has its problem.
+    /// Whether the agent currently has this duty's problem.
     pub(crate) fn is_problem(&self) -> bool {
         !self.shared.lock().state.problems.causes(self.kind, &self.subject).is_empty()
     }

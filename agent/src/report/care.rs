@@ -1,4 +1,4 @@
-//! "etcd needs care": a class of its own, which fails neither `/healthz` nor the heartbeat.
+//! The findings of the class "etcd needs care", which fail neither `/healthz` nor the heartbeat.
 
 use super::shared::CurrentState;
 use holdfast_policies::health::{Check, Outcome};
@@ -47,14 +47,16 @@ impl CurrentState {
         Some(self.care.as_ref()?.findings.iter().cloned().chain(stored).collect())
     }
 
-    /// Forgets what nobody keeps current after a stop. Only the active agent's findings stay, for
-    /// its successor. Gives whether the agent's own object had any of that.
+    /// At a stop, forgets the free disk space and the findings, which nobody keeps current. The
+    /// active agent's findings stay for its successor. Gives whether the agent's record in the
+    /// vault had any of what was forgotten.
     pub(crate) fn withdraw_care(&mut self, is_active: bool) -> bool {
         let report = self.care.take_if(|_| !is_active);
         self.room.take().is_some() || report.is_some_and(|report| report.needs().count() > 0)
     }
 
-    /// The findings, unless they would end those of an earlier process before they were read.
+    /// The findings for the hooks. `None` while an empty list would end the findings of an earlier
+    /// process that have not been read yet.
     pub(crate) fn care_for_hooks(&self) -> Option<Vec<Finding>> {
         let is_known = |found: &Finding| found.severity > Severity::Unknown;
         self.care_findings().filter(|all| self.has_adopted_care || all.iter().any(is_known))

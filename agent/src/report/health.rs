@@ -109,7 +109,7 @@ impl Health<'_> {
         all
     }
 
-    /// The verdict on its own observations and those that it has learned of.
+    /// The verdict on this agent's own observations and those that it has read from the vault.
     pub fn verdict(&self, rounds: &Schedule, now: Timestamp) -> Verdict {
         let mut all = self.observations(rounds, now);
         let damaged = |text| {
@@ -117,7 +117,7 @@ impl Health<'_> {
         };
         all.extend(self.damaged.iter().map(damaged));
         all.extend(self.state.learned.iter().cloned());
-        // It has learned only of what concerns the newest snapshot.
+        // The agent learns only of findings about the newest snapshot.
         let snapshots = self.state.learned.iter().filter_map(|found| match found.subject {
             Subject::Snapshot(number) => Some(number),
             _ => None,
@@ -137,7 +137,7 @@ impl Health<'_> {
             Some(first) => self.first_line(first),
             None => one_line(&self.describe_last_backup(false)),
         };
-        // The first line has its own failed backups.
+        // The first line already tells of this agent's failed backups.
         let is_shown = |found: &&Observation| {
             (found.check, found.agent) != (Check::LastRound, self.state.agent_id)
         };

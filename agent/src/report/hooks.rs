@@ -46,17 +46,17 @@ use webhook::Webhook;
 
 /// Attempts to report one change. Together they take most of an hour.
 const MOST_ATTEMPTS: u32 = 14;
-/// The same for a process that ends after its backup.
+/// Attempts to report one change from a process that ends after its backup.
 const MOST_ATTEMPTS_AT_ONCE: u32 = 3;
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(600);
 /// A status that the main loop has not confirmed for this long is not repeated.
 const STALE: Duration = Duration::from_secs(120);
 
-/// Deletions within this time go into one message, which names so many of them.
+/// Deletions within this time go into one message, which names at most this many of them.
 const DELETIONS_TOGETHER: (Duration, usize) = (Duration::from_secs(2), 10);
 
-/// Follows a kind of problem that a hook may or may not have received.
+/// The suffix of a kind of problem that a hook may or may not have received.
 const UNCONFIRMED: char = '?';
 
 /// In the state file, this precedes the name of a hook for what it was told of etcd's care.
@@ -93,13 +93,13 @@ impl Hook {
         }
     }
 
-    /// The name under which the state file has what it was told of such a status.
+    /// The key in the state file for what this hook was told: of care, or else of the backups.
     fn memory(&self, status: &HookStatus) -> String {
         format!("{}{}", if status.care.is_some() { CARE } else { "" }, self.name())
     }
 
-    /// The same on all nodes that name this receiver. `None`: it waits for this agent's own signs
-    /// of life, or its files cannot be read.
+    /// An id that is the same on all nodes that name this receiver. `None` if the receiver waits
+    /// for this agent's own signs of life, or if its files cannot be read.
     fn receiver_id(&self) -> Option<[u8; 32]> {
         match self {
             _ if matches!(self.format(), Format::Heartbeat | Format::Healthchecks) => None,
@@ -246,7 +246,7 @@ async fn report_deletions(
     }
 }
 
-/// Sends a message that is no state, until the hook takes it or has failed too often.
+/// Sends the message of a single event, until the hook takes it or has failed too often.
 async fn deliver(hook: &Hook, message: &Message) {
     for failed in 1..=MOST_ATTEMPTS {
         let Err(error) = hook.send(message, &[]).await else { break };
@@ -264,7 +264,7 @@ pub async fn report_restore(config: &Config, text: &str, time: jiff::Timestamp) 
     futures::future::join_all(hooks.iter().map(|hook| deliver(hook, &message))).await;
 }
 
-/// Tells all hooks of something that is no state, without waiting for them.
+/// Tells all hooks of a single event, without waiting for them.
 pub(crate) fn report_event(config: &Config, shared: &Shared, event: Event, text: &str) {
     let mut current = shared.lock();
     let status = HookStatus::of(&current.state, Vec::new(), config);
@@ -360,7 +360,7 @@ async fn notify(hook: &Hook, config: &Config, shared: &Shared, status: &HookStat
     if let Some(event) = due {
         let message = Message::of_status(event, status, shared.clock.now());
         if format.has_alerts() {
-            // It may take an alert and fail to say so. That alert must be ended too.
+            // The receiver may take an alert and fail to say so. Such an alert must be ended too.
             let unknown = status.kinds.iter().filter(|kind| !notified.contains(kind));
             let tried = unknown
                 .map(|kind| format!("{kind}{UNCONFIRMED}"))
@@ -418,12 +418,14 @@ impl Receivers {
         Receivers(hooks.iter().filter_map(named).collect())
     }
 
-    /// Whether the log's writer lacks one of them, so that this standby must examine etcd itself.
+    /// Whether the log's writer lacks one of these receivers, so that this standby must examine
+    /// etcd itself.
     pub(crate) fn has_own(&self, audience: &Audience) -> bool {
         self.0.iter().any(|(_, id)| !audience.is_left_to_others(id, &BTreeSet::from([0])))
     }
 
-    /// As other agents read them. One that this agent cannot reach is left to them.
+    /// The receivers and what they were told, for other agents to read. A receiver that this agent
+    /// cannot reach is left out, so that the others notify it.
     pub(super) fn published(&self, state: &AgentState) -> Vec<HookReceiver> {
         let published = |(name, id): &(String, [u8; 32])| {
             let memories = [name.clone(), format!("{CARE}{name}")];

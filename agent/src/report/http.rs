@@ -43,7 +43,7 @@ pub trait Pages: Send + Sync + 'static {
     "{address}: cannot listen for /metrics and /healthz: {source}; choose another `listen` address"
 )]
 pub struct ListenError {
-    /// As configured.
+    /// The address as it is configured.
     pub address: SocketAddr,
     /// The system's error.
     pub source: std::io::Error,

@@ -230,7 +230,7 @@ impl Metrics {
         self.log.outages.set(count(|check| {
             matches!(check, Check::Service | Check::Replica | Check::Locks | Check::Files)
         }));
-        // Both are known once the vault was read.
+        // The counts of damaged objects and broken snapshots are known once the vault was read.
         if self.broken.is_known() {
             self.damaged.set(count(|check| check == Check::Integrity));
         }

@@ -35,7 +35,8 @@ impl fmt::Display for Alarm {
     }
 }
 
-/// The map. A subject is a store's address, or the like; most kinds have only the empty one.
+/// The problems by kind and subject. A subject is a store's address or a similar name, and is empty
+/// for most kinds.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(from = "StoredProblems", into = "StoredProblems")]
 pub struct Problems(pub(super) BTreeMap<(Kind, String), Entry>);
@@ -52,15 +53,15 @@ pub(super) struct Entry {
 pub(super) enum Standing {
     #[default]
     Open,
-    /// A duty of the last daemon had it, and this daemon's duty has not looked yet.
+    /// The last daemon had the problem, and this daemon has not checked it yet.
     Unconfirmed,
-    /// A duty of the last daemon had it, and this process is no daemon.
+    /// The last daemon had the problem, and this process is no daemon, so it does not show it.
     Dormant,
 }
 
 impl Problems {
-    /// Records the result of a look for one kind and subject. No cause ends the problem. Gives
-    /// whether anything has changed.
+    /// Sets the causes of the problem with this kind and subject. An empty list ends the problem.
+    /// Gives whether anything has changed.
     pub fn set(
         &mut self,
         kind: Kind,

@@ -44,7 +44,7 @@ pub(crate) struct Seen {
 pub(crate) struct KnownNodes {
     /// As they were last read, with this agent's configuration.
     pub(crate) read: Option<Nodes>,
-    /// The newest commit and the agents at that time.
+    /// The newest commit and the known agents when the nodes were last read.
     pub(crate) occasion: (u64, BTreeSet<u64>),
     /// This node's record, unless the vault lacks it.
     pub(crate) written: Option<Node>,
@@ -71,15 +71,15 @@ pub struct CurrentState {
     pub started: Timestamp,
     pub(crate) seen: Seen,
     pub(crate) nodes: KnownNodes,
-    /// Why no second member has confirmed the last backup. That fails no health check.
+    /// Why the last backup was not compared with a second member. This fails no health check.
     pub(crate) not_compared: Option<String>,
     /// The last examination of etcd; `None`: there was none, or another agent examines it.
     pub(crate) care: Option<care::Report>,
-    /// Whether that examination has gone on from the report in the vault.
+    /// Whether `care` includes the findings of the report in the vault.
     pub(crate) has_adopted_care: bool,
-    /// The room of this machine's member, as other agents are told.
+    /// The free disk space of this machine's member, as it is published for other agents.
     pub(crate) room: Option<care::Room>,
-    /// Whether that figure is stored again and again, for a `reclaim` that nobody attends.
+    /// Whether `room` is published regularly, as an unattended `reclaim` needs.
     pub(crate) renews_room: bool,
     /// Whether the daemon has tried to read the findings of others.
     pub(crate) has_looked: bool,
@@ -93,7 +93,7 @@ pub struct CurrentState {
     pub(crate) has_checked_promise: bool,
     /// What other agents have told the hooks, and this one does not repeat: agent, receiver, kind.
     pub(crate) taken_over: BTreeSet<(u64, [u8; 32], String)>,
-    /// Whether the daemon ends its duties. Their problems stay for the next one.
+    /// Whether the daemon is stopping. The problems of its duties then stay for the next daemon.
     pub(crate) is_stopping: bool,
     /// Whether the [`StateGuard`] was dropped.
     pub is_released: bool,
@@ -136,7 +136,7 @@ impl CurrentState {
         Ok(())
     }
 
-    /// Whether the status is that of another daemon, whose next backup is still to come.
+    /// Whether another daemon has written the vault's status, and its next backup is still to come.
     pub(crate) fn has_other_writer(&self, now: Timestamp) -> bool {
         let other = self
             .seen
@@ -147,7 +147,7 @@ impl CurrentState {
         other.is_some_and(|status| !status.has_stopped && status.next_run_ms > now.as_millisecond())
     }
 
-    /// Whether the status may hold an agent's deadlines, by which readers miss that agent.
+    /// Whether the vault's status may hold deadlines by which readers notice a missing agent.
     pub(crate) fn may_have_agent(&self) -> bool {
         self.seen.read.is_none()
             || self.seen.evidence.status.as_ref().is_some_and(|status| {
@@ -186,7 +186,7 @@ impl Shared {
         Shared { current: Mutex::new(current), clock, ..Shared::default() }
     }
 
-    /// Records the result of a look for one problem. No cause ends it.
+    /// Sets the causes of one problem. An empty list ends the problem.
     pub(crate) fn set_problem(
         &self,
         kind: Kind,

@@ -77,7 +77,7 @@ pub enum StateError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LastCopy {
-    /// How far it has come.
+    /// How far the copy has come.
     pub mark: CopyMark,
     /// When all of the revision log was last compared, milliseconds since 1970.
     pub last_whole_ms: i64,
@@ -145,13 +145,13 @@ pub struct AgentState {
     /// The timeline in which this agent last saw its cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub followed: Option<ClusterMark>,
-    /// The timeline that its cluster was last not allowed to displace.
+    /// The agent's cluster and the vault's timeline, if another writer has caused a refusal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<ClusterMark>,
-    /// Its cluster, if that was found to continue no state of the vault.
+    /// The agent's cluster, if it was refused because it may have lost the vault's data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unrelated: Option<ClusterMark>,
-    /// A number that tells its problems from those of other agents; 0: none yet.
+    /// A number that tells this agent's problems from those of other agents; 0: none yet.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub agent_id: u64,
     /// Whether a daemon has started here that records the revision log by default.
@@ -186,10 +186,10 @@ pub struct AgentState {
     /// For each webhook, a hash of its URL.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hook_urls: BTreeMap<String, String>,
-    /// Its last results of the checks that other agents make too, the newest first.
+    /// This agent's last results of the checks that other agents make too, the newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub observed: Vec<Observation>,
-    /// What others have found and what still stood when it last read the vault.
+    /// The findings of others that still stood when this agent last read the vault.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub learned: Vec<Observation>,
 }
@@ -222,17 +222,17 @@ pub struct ClusterMark {
     pub timeline: String,
     /// etcd's cluster id in hex.
     pub cluster_id: String,
-    /// Its raft term; 0 after a time in which the agent could not reach it or the store.
+    /// The cluster's raft term; 0 once the agent has failed to reach etcd or the store.
     pub raft_term: u64,
     /// The last epoch of the timeline's log that this agent wrote; 0: none.
     pub epoch: u64,
-    /// It was refused although it had that timeline's history, as a copy of a member's disk has.
+    /// Whether the cluster was refused despite having the timeline's history, as a disk's copy has.
     #[serde(skip_serializing_if = "is_zero")]
     pub is_twin: bool,
 }
 
 impl ClusterMark {
-    /// Without an epoch.
+    /// A mark without an epoch.
     pub fn new(timeline: &[u8], cluster_id: u64, raft_term: u64) -> ClusterMark {
         let (timeline, cluster_id) = (hex(timeline), format!("{cluster_id:x}"));
         ClusterMark { timeline, cluster_id, raft_term, epoch: 0, is_twin: false }
@@ -285,7 +285,7 @@ pub struct DrillFailure {
 }
 
 impl DrillFailure {
-    /// The same as an observation of this agent.
+    /// This failure as an observation by `agent`.
     pub(crate) fn observation(&self, agent: u64) -> Observation {
         let check = match self.target {
             DrillTarget::Newest if self.level == "L7" => self.check.unwrap_or(Check::Decryption),
@@ -338,7 +338,7 @@ pub struct RecordVerdict {
 /// The number of verdicts that are kept; the oldest are dropped first.
 const MOST_VERDICTS: usize = 1000;
 
-/// The number of results that are kept; the oldest are dropped first.
+/// The number of observations that are kept; the oldest are dropped first.
 const MAX_OBSERVED: usize = 256;
 
 /// A snapshot in the vault.
@@ -474,7 +474,7 @@ impl AgentState {
         self.followed.iter_mut().for_each(|followed| followed.raft_term = 0);
     }
 
-    /// Records the results of its own checks.
+    /// Records the results of this agent's own checks.
     pub(crate) fn observe(&mut self, found: impl IntoIterator<Item = Observation>) {
         for new in found {
             self.observed.retain(|old| !old.is_same_check(&new));

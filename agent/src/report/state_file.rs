@@ -1,6 +1,7 @@
 //! The map of problems as the state file has it.
 //!
-//! Release 0.2.0 has fields of their own for some kinds, and all other kinds are in `problems`.
+//! Some kinds have fields of their own, which release 0.2.0 reads and writes. All other kinds are
+//! in `problems`.
 
 use super::problems::{Entry, Kind, Problems, Standing};
 use serde::{Deserialize, Serialize};
@@ -61,7 +62,7 @@ impl From<StoredProblems> for Problems {
             (Kind::Prune, stored.prune_failure),
             (Kind::Pack, stored.pack_failure),
             (Kind::SuspectedLoss, stored.unreported_loss.unwrap_or_default()),
-            // The monitor then looks at the vault at once, and the other duties find theirs again.
+            // As `VaultLoss` it makes the monitor check at once. Other duties raise theirs again.
             (Kind::VaultLoss, stored.last_outage),
         ];
         let released = alarms.chain(warnings).chain(single).filter(|(_, cause)| !cause.is_empty());

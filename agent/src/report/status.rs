@@ -35,9 +35,9 @@ const FIRST_RETRY: Duration = Duration::from_secs(5);
 const LONGEST_RETRY: Duration = Duration::from_secs(300);
 /// The time limit for writing.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The same while a person waits for the process to end.
+/// The time limit for writing while a person waits for the process to end.
 const WRITE_TIMEOUT_ONCE: Duration = Duration::from_secs(15);
-/// A daemon's own problems last for two renewals and this time.
+/// A daemon's own problems count for two renewal periods and this margin.
 const LEASE_MARGIN: Duration = Duration::from_secs(15);
 
 /// The next scheduled jobs.
@@ -58,11 +58,11 @@ pub struct Plan {
     pub log_end: Option<(Place, i64)>,
     /// Whether the agent has stopped writing the log.
     pub has_stopped: bool,
-    /// The stores whose object locks it extends.
+    /// The stores whose object locks the agent extends.
     pub locked_stores: Vec<String>,
-    /// A lock with less time left was not extended in time.
+    /// An object lock with less time left than this was not extended in time.
     pub lock_margin_ms: i64,
-    /// Whether it leaves the status to the log's writer.
+    /// Whether the agent leaves the status to the log's writer.
     pub is_standby: bool,
     /// How often a daemon renews its own problems.
     pub renewal: Duration,
@@ -206,7 +206,7 @@ fn last_backup(current: &CurrentState) -> Option<LastBackup> {
     })
 }
 
-/// Empty if these are no hex digits.
+/// The bytes of a text in hex; empty if it is not valid.
 fn decode_hex(hex: &str) -> Vec<u8> {
     data_encoding::HEXLOWER_PERMISSIVE.decode(hex.as_bytes()).unwrap_or_default()
 }
@@ -216,11 +216,11 @@ fn decode_hex(hex: &str) -> Vec<u8> {
 pub(crate) struct Pending {
     access: Arc<Access>,
     status: Status,
-    /// `None`: a single run has nothing to tell other agents.
+    /// The observations for the agent's own record; `None` if a single run has nothing to tell.
     observations: Option<Vec<proto::Observation>>,
-    /// Its figures go out with any write.
+    /// The last examination of etcd. Its figures are included whenever the status is written.
     care: Option<Report>,
-    /// What an agent that leaves the status to another one has found itself.
+    /// The findings about etcd of an agent that leaves the status to another one.
     needs: Vec<Finding>,
     room: Option<Room>,
     renews_room: bool,
@@ -388,7 +388,7 @@ impl Pending {
             || old.abs_diff(new) > (old / 5).max(1 << 20)
     }
 
-    /// Each lease is renewed twice before it ends.
+    /// How soon to write again, so that each observation is renewed twice before it expires.
     fn renewal(&self) -> Option<Duration> {
         let leases = self.observations.iter().flatten().map(|seen| seen.lease_ms.unsigned_abs());
         let leases = leases.map(Duration::from_millis).filter(|lease| *lease > LEASE_MARGIN);
@@ -396,7 +396,7 @@ impl Pending {
         leases.map(|lease| lease.saturating_sub(LEASE_MARGIN) / 2).chain(room).min()
     }
 
-    /// Returns whether it has succeeded.
+    /// Writes the agent's record and the status, and returns whether that has succeeded.
     async fn store(mut self, timeout: Duration) -> bool {
         self.status.written_ms = self.access.clock().now_ms();
         let writing = async { self.write_record().await.and(self.write_status().await) };
@@ -433,7 +433,7 @@ impl Pending {
             read => (self.status.clone(), read.unwrap_or_default()),
         };
         let mut care = self.care.clone().or_else(|| Report::of(&before));
-        // The processes tell the cluster of the log's writer from a copy, so only it names them.
+        // Start times tell the log writer's cluster from a copy, so only that agent updates them.
         if let Some(care) = care.as_mut().filter(|_| self.plan.log_overdue.is_none()) {
             care.started_ms = Report::of(&before).unwrap_or_default().started_ms;
         }
@@ -513,7 +513,7 @@ mod tests {
         };
         let first = ids(&current);
         current.state.note_problems(first.clone().into_iter(), 77);
-        // The same finding in the next backup.
+        // The next backup has the same finding.
         current.state.problems.replace(|_| true, vanished(8));
         assert_eq!(first, ids(&current));
         current.state.problems.set(Kind::Prune, "", ["denied".into()]);

@@ -31,7 +31,7 @@ struct Peer {
 }
 
 impl Audience {
-    /// By what was last read from the vault.
+    /// The other agents, as they were last read from the vault.
     pub(crate) fn of(current: &CurrentState, is_standby: bool, now_ms: i64) -> Audience {
         let (own, evidence) = (current.state.agent_id, &current.seen.evidence);
         let writer = evidence.status.as_ref().filter(|_| is_standby).map(|status| status.agent);

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
-/// The beginnings of the agent's own variables, which the program does not get either.
+/// The prefixes of the agent's own environment variables, which the program does not get.
 const WITHHELD: [&str; 3] = ["HOLDFAST_", "NOTIFY_SOCKET", "WATCHDOG_"];
 
 /// A configured command.

@@ -38,12 +38,12 @@ impl Format {
         matches!(self, Format::Alertmanager | Format::Healthchecks | Format::Heartbeat)
     }
 
-    /// Whether it has an alert for each kind of problem, which ends by itself.
+    /// Whether the receiver keeps one alert for each kind of problem, and ends each separately.
     pub(super) fn has_alerts(self) -> bool {
         matches!(self, Format::Alertmanager | Format::Pagerduty)
     }
 
-    /// `notified`: the kinds of problems that the receiver knows.
+    /// The requests for a message. `notified`: the kinds of problems that the receiver knows.
     pub(super) fn requests(
         self,
         message: &Message,
@@ -105,7 +105,7 @@ impl Format {
 /// One kind of problem.
 struct Alert<'m> {
     kind: &'m str,
-    /// `None`: it has ended.
+    /// What the alert says; `None` if it has ended.
     text: Option<String>,
 }
 
@@ -135,7 +135,8 @@ fn severity(message: &Message, alert: &Alert<'_>) -> &'static str {
     }
 }
 
-/// The cluster is no label, because its id is unknown before the first backup.
+/// An alert for Alertmanager. The cluster is not a label, because its id is unknown before the
+/// first backup.
 fn for_alertmanager(message: &Message, alert: &Alert<'_>, now: Timestamp) -> Value {
     let (name, lasts) = match (message.event, &alert.text) {
         (Event::Test, _) => ("HoldfastTest", TEST_LASTS),
@@ -169,7 +170,7 @@ fn for_alertmanager(message: &Message, alert: &Alert<'_>, now: Timestamp) -> Val
     body
 }
 
-/// Without the routing key.
+/// An event for PagerDuty, without the routing key.
 fn for_pagerduty(message: &Message, alert: &Alert<'_>) -> Value {
     let agent = sha256(format!("{}\n{}", message.host, message.vault).as_bytes());
     let time = if matches!(
@@ -223,7 +224,7 @@ fn without_mentions(text: &str) -> String {
     })
 }
 
-/// At most `limit` bytes, and so at most as many characters, however a receiver counts them.
+/// Cuts a text to `limit` bytes, which is short enough however a receiver counts characters.
 fn cut(text: &str, limit: usize) -> String {
     if text.len() <= limit {
         return text.to_owned();

@@ -33,7 +33,7 @@ pub struct HookStatus {
     pub(crate) audience: Audience,
 }
 
-/// Ends the kind of a second alert that an urgent finding raises.
+/// The suffix of the second alert that an urgent finding raises.
 pub(super) const URGENT: &str = "-urgent";
 
 /// Why a hook is called.
@@ -56,7 +56,7 @@ pub enum Event {
     Shortfall,
     /// etcd needs a kind of care that was not reported yet.
     Care,
-    /// It needs none any more.
+    /// etcd no longer needs care.
     CareEnded,
 }
 
@@ -72,7 +72,7 @@ pub struct Message {
     pub text: String,
     /// The cluster's id in the vault, or its configured name; empty before the first backup.
     pub cluster: String,
-    /// Its name, if it has one.
+    /// The cluster's name, if it has one.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cluster_name: String,
     /// The vault's address.
@@ -152,7 +152,7 @@ impl HookStatus {
         }
     }
 
-    /// The same for the class "etcd needs care". Its state and problems stay those of the backups.
+    /// The status of the class "etcd needs care". Its problems stay those of the backups.
     pub(crate) fn of_care(&self, findings: &[Finding]) -> HookStatus {
         let (mut by_kind, mut all) = (BTreeMap::<String, String>::new(), Vec::new());
         for found in findings.iter().filter(|found| found.severity > Severity::Unknown) {
@@ -175,8 +175,8 @@ impl HookStatus {
         HookStatus { kinds, by_kind, care, finders, has_completed_backup: true, ..self.clone() }
     }
 
-    /// Without the kinds that other agents tell this receiver of. What this agent has `notified` it
-    /// of stays, so that it also tells the end.
+    /// The status without the kinds that other agents tell this receiver of. A kind that this agent
+    /// has already `notified` it of stays, so that this agent also tells it of the end.
     pub(super) fn for_receiver(&self, receiver: &[u8], notified: &[String]) -> HookStatus {
         let is_own = |kind: &String| {
             let is_left = |finders| self.audience.is_left_to_others(receiver, finders);
@@ -228,7 +228,7 @@ impl Message {
         Message { state, ..Message::with_text(event, &text, status, now) }
     }
 
-    /// A message about an event that is no state. The status has no part in its text.
+    /// A message about a single event. The status has no part in its text.
     pub(super) fn of_event(
         event: Event,
         text: &str,

@@ -4,7 +4,7 @@ use super::seconds;
 use prometheus::GaugeVec;
 
 super::table::metrics! {
-    /// Clones are the same metrics.
+    /// The metrics of the object locks. Clones are the same metrics.
     pub struct LockMetrics {
         expiry: GaugeVec = "object_lock_expiry_timestamp_seconds" ["store"]
             "When the first object lock under a kept snapshot ends; 0: an object has none";
@@ -20,7 +20,7 @@ impl LockMetrics {
         self.overdue.with_label_values(&[store]).set(seconds((until_ms - margin_ms).max(0)));
     }
 
-    /// Another agent extends the locks.
+    /// Removes the samples of a store whose locks another agent extends.
     pub fn forget(&self, store: &str) {
         drop(self.expiry.remove_label_values(&[store]));
         drop(self.overdue.remove_label_values(&[store]));

@@ -10,7 +10,7 @@ use holdfast_policies::promise::Shortfall;
 use prometheus::IntGaugeVec;
 
 metrics! {
-    /// They are computed for each request.
+    /// The metrics of the problems, which are computed for each request.
     pub(crate) struct ProblemMetrics {
         problems: IntGaugeVec = "problems" ["kind"] "Problems that make /healthz fail, by kind";
         store_reachable: Count = "store_reachable" [] "1: the store answered the last request";
@@ -22,7 +22,7 @@ metrics! {
 }
 
 impl ProblemMetrics {
-    /// `failing`: the problems that fail `/healthz`.
+    /// Sets the metrics. `failing`: the problems that fail `/healthz`.
     pub(super) fn show(&self, current: &CurrentState, failing: &[Problem]) {
         for kind in Kind::ALL.iter().filter(|kind| kind.class() != Class::Warning) {
             let count = failing.iter().filter(|problem| problem.kind == *kind).count();

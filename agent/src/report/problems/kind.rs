@@ -39,7 +39,7 @@ pub enum Source {
     /// A duty of the daemon keeps failing. The text says what does not work, with `{}` for the
     /// subject. After a restart the alarm stays until that duty has worked once.
     Duty(&'static str),
-    /// A job leaves it as a warning, after this text, until its next run.
+    /// A job leaves it as a warning until the job's next run. The text precedes the cause.
     Job(&'static str),
     /// It fails no health check. Metrics show it, or a later job reads it.
     Fact,
