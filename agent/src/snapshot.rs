@@ -71,16 +71,16 @@ pub struct Backup<'a> {
     config: &'a Config,
     metrics: &'a Metrics,
     link: &'a LogLink,
-    /// Those of the snapshot that the last backup left.
+    /// The checksums of the records in the snapshot that the last backup left.
     checksums: &'a RefCell<Option<Arc<Checksums>>>,
     /// When the backup began, milliseconds since 1970.
     now_ms: i64,
-    /// The agent's state at that time.
+    /// The agent's state when the backup began.
     state: AgentState,
     agreement: RefCell<Option<Rc<majority::Agreement>>>,
     /// `--take-over`.
     pub(crate) takes_over: bool,
-    /// Whether `reclaim` has asked for it.
+    /// Whether `reclaim` has asked for this backup.
     pub(crate) is_for_reclaim: bool,
 }
 
@@ -94,7 +94,7 @@ pub struct BackupReport {
     pub stored: bool,
     /// Whether the member's whole database was read.
     pub whole: bool,
-    /// Whether it has stored a state that had all which a quorum had confirmed.
+    /// Whether this backup has stored a snapshot with every write that a quorum had confirmed.
     pub is_confirmed: bool,
     /// The size of the member's stream.
     pub stream_bytes: u64,
@@ -138,7 +138,7 @@ impl BackupReport {
 /// A snapshot in the vault that has not been read back yet.
 struct Stored {
     report: BackupReport,
-    /// The first commit that this backup made of it.
+    /// The number of the first snapshot that this backup committed; `None` if it committed none.
     first: Option<u64>,
     stop: Stop,
 }
@@ -200,7 +200,8 @@ impl<'a> Backup<'a> {
     #[holdfast_vault::boxed(?Send)]
     pub async fn run(&self, vault: &mut Vault) -> Result<BackupReport, BackupError> {
         match self.attempt(vault).await {
-            // All that this member has said about the vault's history is void too.
+            // Start over, since the outvoted member's answers about the vault's history are void
+            // too.
             Err(BackupError::Outvoted { .. }) => self.attempt(vault).await,
             done => done,
         }
@@ -258,7 +259,7 @@ impl<'a> Backup<'a> {
         self.finish_audit(vault, audit, &mut report).await;
         if let Some(incident) = incident.filter(|open| open.revision <= report.entry.revision) {
             self.link.close(&incident);
-            // Otherwise another agent has begun the new timeline, and has raised the alarm.
+            // If the timeline had changed before, the agent that changed it has raised the alarm.
             if incident.left_timeline.as_ref().is_none_or(|left| *left == timeline) {
                 report.alarms.push(incident.alarm());
             }
@@ -280,7 +281,7 @@ impl<'a> Backup<'a> {
         self.read_back(vault, stored).await
     }
 
-    /// `known` is the newest commit that was known before etcd was asked.
+    /// The options for storing. `known` is the newest commit from before etcd was asked.
     fn options(&self, known: u64) -> SnapshotOptions {
         let zstd_level = self.config.vault.compression_level;
         let verdicts = self.state.verdicts.iter();

@@ -37,7 +37,7 @@ pub(super) struct Granted {
 pub(super) struct Examined<'a> {
     pub(super) taken: &'a MemberSnapshot,
     pub(super) processes: Processes,
-    /// The revision after which the vault's comparison has found it to differ, and why.
+    /// The revision after which the snapshot differs from the vault, and why.
     pub(super) fork: (i64, String),
     /// Whether its member has failed to compare its start with the vault.
     pub(super) is_unchecked: bool,
@@ -129,7 +129,8 @@ impl Backup<'_> {
         }
     }
 
-    /// The backup has read the other agents' refusals already.
+    /// Adds the cluster's identity to `facts`, and whether any agent has refused it. That needs no
+    /// request, because the backup has read the other agents' records already.
     fn identify(&self, facts: &mut Facts<'_>, Choice { status, .. }: &Choice) {
         let cluster = Cluster::new(&facts.head, status.cluster_id, status.raft_term);
         let (own, current) = (&cluster.mark, self.context.shared.lock());
@@ -211,7 +212,7 @@ impl Backup<'_> {
                 others.push(found);
             }
         }
-        // Without the list, they may be this cluster's own members.
+        // If the member list failed, the addresses found may be this cluster's own members.
         if has_same_id && !others.is_empty() {
             listed?;
         }
@@ -262,8 +263,8 @@ impl Backup<'_> {
         Ok(())
     }
 
-    /// Makes this an alarm of the next backup that completes. Hooks hear of no second alarm, and
-    /// the log's gap is often the first, so they get an event too.
+    /// Keeps `text` as an alarm for the next backup that completes. The hooks also get it as an
+    /// event, because they are not told of a second alarm, and a gap in the log is often the first.
     fn keep_suspicion(&self, text: String) {
         hooks::report_event(self.config, &self.context.shared, Event::Shortfall, &text);
         let mut current = self.context.shared.lock();

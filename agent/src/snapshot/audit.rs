@@ -1,6 +1,6 @@
 //! Proves the revision log by HashKV, and makes a snapshot of it.
 //!
-//! HashKV is a CRC over the records, so it can be combined from one CRC per record. Those of the
+//! HashKV is a CRC over the records, so it can be combined from one CRC per record. The CRCs of the
 //! newest snapshot are kept in an encrypted file, and the log adds the others. Both are computed
 //! from bytes that were read back from the store, so an equal hash proves what a restore would get.
 //! That includes the bundles, which drills leave out, and from which the next pack is made.
@@ -162,7 +162,8 @@ impl History {
         })
     }
 
-    /// The first revisions in which it differs from a later whole reading with this compaction.
+    /// The first revisions in which this history differs from `whole`, a later reading of the
+    /// database that is compacted at `compact_revision`.
     pub(crate) fn differences(
         &self,
         whole: &Checksums,

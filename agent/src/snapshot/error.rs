@@ -62,7 +62,7 @@ pub enum BackupError {
     Outvoted {
         /// The member.
         endpoint: String,
-        /// The others.
+        /// The endpoints of the other members.
         others: String,
     },
     /// The snapshot was stored, but reading it back failed.
@@ -80,7 +80,8 @@ pub enum BackupError {
         /// Which snapshot waits in the spool, where, and for how long.
         waiting: String,
     },
-    /// The same in a process that ends now and keeps nothing.
+    /// The KMS is away and no recovery key is configured, and the process ends without keeping the
+    /// snapshot.
     #[error(
         "the KMS is unreachable: {away}; nothing was stored or kept in the spool. Run this again \
          when it is back. With a recovery key (`holdfast vault recovery-key` makes one; its \
@@ -151,8 +152,8 @@ impl BackupError {
             || matches!(self, BackupError::Member(NoMember::TwoClusters(_) | NoMember::Split(_)))
     }
 
-    /// Whether the error is the member's, so that another member may give the snapshot. If so,
-    /// whether its data is damaged.
+    /// `Some` if the member is at fault, so that another one may give the snapshot. The value says
+    /// whether the member's data is damaged.
     pub(super) fn of_member(&self) -> Option<bool> {
         let refused = |code: Code| {
             let is_ours = matches!(

@@ -26,7 +26,7 @@ pub(super) struct StreamFacts {
 /// Facts about the source's database.
 pub(super) struct DatabaseCounts<'a> {
     pub(super) database: &'a DatabaseFacts,
-    /// C.
+    /// The compaction revision for which the live records were found; -1: none.
     pub(super) compact_revision: i64,
     pub(super) key_count: u64,
     pub(super) source_bytes: u64,

@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 /// The result of an audit.
 pub(super) enum Audit {
-    /// There was none, or the database must be read although it passed.
+    /// No audit gave a snapshot: there was none, or the database is read although it passed.
     NoSnapshot,
     Passed(Box<MemberSnapshot>),
     /// The stored log has lost objects.
@@ -242,8 +242,8 @@ impl Backup<'_> {
             scheduled_compact_revision: hash.compact_revision,
             finished_compact_revision: hash.compact_revision,
             compact_revision: hash.compact_revision,
-            // Each revision took an entry. The member's applied index may be higher than the one
-            // in its file, and would make the next whole reading look older.
+            // Each revision took at least one raft entry. The member's applied index may be higher
+            // than the one in its file, and would make the next whole reading look older.
             raft_index: before.raft_index + hash.revision.abs_diff(before.revision),
             key_count: found.liveness.alive_keys(),
             source_bytes: 0,

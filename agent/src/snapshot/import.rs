@@ -42,7 +42,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-/// A database is a multiple of this. `etcdctl snapshot save` appends its SHA-256.
+/// A database's size is a multiple of this. `etcdctl snapshot save` appends a SHA-256 to it.
 const SECTOR_BYTES: u64 = 512;
 /// The bytes that are hashed at once.
 const HASH_BYTES: u64 = 1 << 20;
@@ -53,7 +53,7 @@ pub struct Import {
     pub vault: Vault,
     /// How the snapshot lay in the file.
     pub packing: Packing,
-    /// Whether a SHA-256 followed the database. It was right.
+    /// Whether a SHA-256 followed the database. A wrong one fails the import.
     pub has_checksum: bool,
 }
 
@@ -102,7 +102,7 @@ async fn fill_vault(path: &Path, directory: &Path) -> Result<Import, Problem> {
 
     let keys = Providers::from_recovery_key(RecoveryKey::random(&mut SystemEntropy));
     let mut vault = Vault::init(store, VaultOptions::new(keys)).await.map_err(Problem::of_vault)?;
-    // Somebody waits for this, and nothing is kept.
+    // The fastest level, because a person waits and the vault is temporary.
     let segment = SegmentSettings { zstd_level: 1, ..SegmentSettings::default() };
     let options = SnapshotOptions { segment, ..SnapshotOptions::default() };
     let source = Box::new(SpoolReader::new(Arc::new(spooled)));
@@ -110,7 +110,7 @@ async fn fill_vault(path: &Path, directory: &Path) -> Result<Import, Problem> {
     Ok(Import { vault, packing, has_checksum })
 }
 
-/// Finds and checks the database, and makes the first pass. The last value: it has a checksum.
+/// Finds and checks the database, and makes the first pass. The flag says whether it had a SHA-256.
 fn read(
     (file, modified_ms): (File, i64),
     directory: &Path,
@@ -140,7 +140,7 @@ fn read(
 
 /// The file, and when it was last modified.
 fn open(path: &Path) -> Result<(File, i64), Problem> {
-    // Before it is opened, which waits for ever on a pipe without a writer.
+    // The type is checked first, because opening a pipe without a writer waits for ever.
     let metadata = path.metadata().map_err(Problem::Read)?;
     if metadata.is_dir() {
         return Err(Problem::IsDirectory);

@@ -19,10 +19,10 @@ use holdfast_api::client::Client;
 use holdfast_vault::proto::HashKv;
 use std::rc::Rc;
 
-/// How the members compare.
+/// The result of comparing the members, which is kept for one backup.
 pub(super) struct Agreement {
     pub(super) voters: Voters,
-    /// The ballots of those that are not outvoted.
+    /// The ballots of the members that are not outvoted.
     ballots: Vec<Ballot>,
     /// The members with equal hashes, if they are a majority; `None`: there was no vote.
     majority: Option<Vec<u64>>,
@@ -120,7 +120,8 @@ impl Backup<'_> {
         self.settle(voters.clone(), &ballots, Some(majority.iter().map(|one| one.id).collect()))
     }
 
-    /// Keeps the result for this backup. Its alarms must not depend on a stored snapshot.
+    /// Keeps the result for this backup. The alarms of a vote are raised here, so that they appear
+    /// even if no snapshot is stored.
     fn settle(&self, voters: Voters, all: &[Ballot], majority: Option<Vec<u64>>) -> Rc<Agreement> {
         let outvoted = self.context.outvoted();
         let ballots = failures::without(all, &outvoted);
@@ -199,7 +200,7 @@ async fn second_opinion(voters: &Voters, others: &[&Voter], hash: HashKv) -> Res
             return Ok(false);
         }
         let mut reason = "it has compacted another revision".to_owned();
-        // By its number, the revision of a compaction may get a remembered hash.
+        // Asked for its compaction revision by number, a member may give a remembered hash.
         for revision in [hash.revision].into_iter().chain((newest == hash.revision).then_some(0)) {
             match hash::of_member(member, revision).await.map(|own| vote::are_equal(own, hash)) {
                 Ok(Some(is_equal)) => {

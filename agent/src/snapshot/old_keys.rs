@@ -87,7 +87,8 @@ pub(super) async fn compacted_end(
     Ok((end < compacted).then_some(end))
 }
 
-/// A damaged vault must not stop the backup. An outage must, since only this backup can compare.
+/// Turns damage in the vault into an inner error, which does not stop the backup. An outage of the
+/// store or the KMS does stop it, since no later backup could make this comparison.
 fn if_readable<T>(read: Result<T, BackupError>) -> Result<Result<T, String>, BackupError> {
     let is_damage = |error: &BackupError| match error {
         BackupError::Snapshot(error) => error.is_lost_or_unavailable(),
@@ -117,7 +118,7 @@ async fn compare(vault: &mut Vault, content: Content) -> Result<OldKeys, BackupE
     let Some(span) = stored.newest else {
         return Ok(OldKeys::Unreadable(stored.problem.unwrap_or_default()));
     };
-    // It has records that etcd is known not to have.
+    // A contested snapshot has records that etcd is known not to have.
     if latest.contested {
         return Ok(OldKeys::Unreadable(format!("snapshot {} is contested", latest.number)));
     }

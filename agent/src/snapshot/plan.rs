@@ -26,7 +26,7 @@ pub(super) enum LogState {
     #[default]
     NotWritten,
     Written,
-    /// It has missed revisions.
+    /// The log has missed revisions.
     Interrupted,
     /// etcd has another history.
     Left,

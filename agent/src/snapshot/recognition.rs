@@ -18,7 +18,7 @@ use holdfast_vault::snapshot::{SourceError, SourceItem};
 /// How many of the cluster's oldest records are looked up in the vault.
 const SAMPLE: usize = 8;
 
-/// A cluster beside the vault's newest state, with the log.
+/// A cluster compared with the vault's newest state, including the log.
 pub(super) struct Recognition {
     pub(super) evidence: Evidence,
     stored: Restorable,
@@ -139,7 +139,8 @@ async fn known_through(
     Ok(None)
 }
 
-/// With their revisions; without deletions, and without the record that raises a revision.
+/// The oldest records with their revisions, except deletions and the record that raises a restored
+/// cluster's revision.
 fn oldest_records(content: &Content) -> Result<Vec<(i64, Vec<u8>)>, SourceError> {
     let (mut source, mut records) = (content.source(), Vec::new());
     while records.len() < SAMPLE

@@ -45,7 +45,7 @@ impl Cause {
 }
 
 impl Shortfall {
-    /// The same for the outcome of a command.
+    /// This shortfall as a caveat for the outcome of a command.
     pub fn caveat(&self) -> Caveat {
         let kind = match self.cause {
             Cause::Records => Kind::RecordsMissing,
@@ -64,7 +64,7 @@ impl Shortfall {
 pub(super) struct Records<'a> {
     pub(super) entry: &'a CatalogueEntry,
     pub(super) facts: &'a Facts,
-    /// How they differ from those of the snapshot before.
+    /// How the records differ from those of the snapshot before.
     pub(super) findings: &'a [Finding],
     pub(super) hash_equal: Option<bool>,
     /// Whether members differ without a majority.

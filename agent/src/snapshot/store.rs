@@ -68,7 +68,7 @@ impl Backup<'_> {
         let undecided = self.agreement().await?.alarm();
         let facts = match &summary {
             Some(_) => taken.content.source().facts(),
-            // The writer of that snapshot reads it back.
+            // Another agent has stored this snapshot, and verifies it itself.
             None => vault.facts(&entry).await.unwrap_or_default(),
         };
         let findings = summary.as_ref().map_or(&[][..], |summary| &summary.findings);
@@ -99,7 +99,7 @@ impl Backup<'_> {
         Ok(Stored { report, first, stop: taken.stop.clone() })
     }
 
-    /// Adds what no snapshot of this member has.
+    /// Adds the shortfalls that are due to the source: v2 keys, no quorum, or an old version.
     async fn judge_source(&self, taken: &MemberSnapshot, report: &mut BackupReport) {
         let version = &taken.choice.status.version;
         let v2_keys = v2::find(&self.config.etcd, &taken.client, version).await;
@@ -120,8 +120,8 @@ impl Backup<'_> {
         let earlier_loss = self.state.problems.causes(Kind::SuspectedLoss, "").to_vec();
         let outcome = self.continue_or_fork(vault, examined, options, alarms).await;
         match &outcome {
-            // The refusal is the alarm. What this backup has suspected is not true of the cluster
-            // that a later backup accepts.
+            // The refusal is alarm enough. A loss that this backup has suspected does not apply to
+            // the cluster that a later backup accepts.
             Err(BackupError::Refused(refusal)) if refusal.is_for_loss() => {
                 self.context.shared.set_problem(Kind::SuspectedLoss, "", earlier_loss);
             }

@@ -38,7 +38,7 @@ pub struct MemberSnapshot {
     pub(super) linearizable: bool,
     /// Whether it contains everything that was committed when the quorum was read.
     pub(super) reached: bool,
-    /// For etcd's CORRUPT alarms.
+    /// A message for each of etcd's CORRUPT alarms.
     pub(super) alarms: Vec<String>,
 
     stream_bytes: u64,
@@ -120,7 +120,7 @@ impl MemberSnapshot {
         matches!(self.content, Content::Whole(_))
     }
 
-    /// Whether the cluster was given its data: each revision of its own takes a raft entry.
+    /// Whether the cluster was restored by any tool: it has more revisions than raft entries.
     pub(super) fn was_restored(&self) -> bool {
         self.content.source().facts().raft_index < self.revision.unsigned_abs()
     }
@@ -228,7 +228,7 @@ impl Backup<'_> {
         }
     }
 
-    /// The member is asked last from now on. `damaged`: that is an alarm too.
+    /// Records a member's failure, so that it is asked last. If `damaged`, it is also an alarm.
     pub(super) fn member_failed(&self, choice: &Choice, reason: &str, damaged: bool) {
         let failed = FailedMember {
             member_id: format!("{:x}", choice.status.member_id),

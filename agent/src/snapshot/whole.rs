@@ -75,7 +75,7 @@ pub struct Scan {
     pub facts: DatabaseFacts,
     /// All buckets except `key`.
     pub small: SmallBuckets,
-    /// Their sequence numbers.
+    /// The sequence numbers of all buckets.
     pub sequences: BTreeMap<Vec<u8>, u64>,
     /// The revisions that the database has lost.
     pub missing: Option<MissingRevisions>,

@@ -26,13 +26,13 @@ pub(super) struct Checksum {
     pub(super) at: BucketKey,
     pub(super) key: [u8; 16],
     pub(super) length: u32,
-    /// Over the bucket key and the value.
+    /// The CRC-32C of the bucket key and the value.
     pub(super) crc: u32,
     /// Whether its key has a newer record. Known only after a compaction was applied.
     pub(super) superseded: bool,
 }
 
-/// Records in order of revision.
+/// The checksums of records, in order of revision.
 #[derive(Debug)]
 pub(crate) struct Checksums {
     spool: Arc<Spool>,
@@ -40,7 +40,7 @@ pub(crate) struct Checksums {
     pub(crate) snapshot: OnceLock<u64>,
 }
 
-/// Reads them.
+/// Iterates over [`Checksums`].
 pub(super) struct Reader {
     spool: Arc<Spool>,
     offset: u64,
@@ -99,7 +99,7 @@ impl Checksums {
         Ok(Checksums { spool: Arc::new(written.finish()?), snapshot: OnceLock::new() })
     }
 
-    /// Computes them from a stored snapshot. Must run on a thread that may block.
+    /// Computes the checksums of a stored snapshot. Must run on a thread that may block.
     pub(crate) fn of_snapshot(
         mut stream: RecordStream,
         mut to: SpoolWriter,

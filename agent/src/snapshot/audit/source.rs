@@ -30,7 +30,7 @@ pub(crate) struct Logged {
     pub(crate) sensitive_prefixes: Vec<Vec<u8>>,
 }
 
-/// Reads it once.
+/// Passes a [`Logged`] to the vault, record by record.
 pub(crate) struct LogSource {
     logged: Arc<Logged>,
     old: Reader,

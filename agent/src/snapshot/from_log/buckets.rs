@@ -26,8 +26,8 @@ pub(super) struct OtherBuckets {
 }
 
 impl OtherBuckets {
-    /// Called before HashKV is asked for, so that a lease which the list lacks has no key any more,
-    /// or is named in the log.
+    /// Asks etcd for its leases and for changes. Call this before asking for HashKV, so that a
+    /// lease which the list lacks has no key any more, or is named in the log.
     pub(super) async fn ask(
         member: &Member,
         status: &MemberStatus,

@@ -43,7 +43,7 @@ pub enum Problem {
     /// Something else than a snapshot.
     #[error("this is no snapshot of etcd, neither plain nor in gzip, zlib, zstd, zip or tar")]
     Unknown,
-    /// It needs this program.
+    /// The file must first be unpacked with this program.
     #[error("this was written by {0}: unpack it with that program first")]
     Foreign(&'static str),
     /// The database of kine; the text says where.
@@ -52,16 +52,16 @@ pub enum Problem {
          be read"
     )]
     Sqlite(String),
-    /// An archive with only these files.
+    /// An archive without a snapshot. The text lists its files.
     #[error("the archive has no snapshot of etcd; it has {0}")]
     NoSnapshot(String),
-    /// An archive with these two, and perhaps more.
+    /// An archive with several snapshots, of which these are the first two.
     #[error("the archive has several snapshots, {0} and {1}: unpack it, and give one")]
     Several(String, String),
-    /// What the decoder has said.
+    /// The archive is damaged, with the decoder's error.
     #[error("the archive is truncated or damaged ({0}): copy it again, or use another backup")]
     Archive(String),
-    /// The limit that it exceeds.
+    /// The archive exceeds this limit.
     #[error("the archive has {0}. If you trust it, unpack it and give the snapshot itself")]
     Limit(String),
     /// The temporary directory is too small.
@@ -72,7 +72,7 @@ pub enum Problem {
     Space {
         /// The directory.
         directory: PathBuf,
-        /// Its free space before.
+        /// Its free space before the unpacking began.
         free_bytes: u64,
     },
     /// The temporary directory cannot be used.
@@ -86,7 +86,7 @@ pub enum Problem {
         /// Why.
         source: io::Error,
     },
-    /// The pages are there, and then so many bytes.
+    /// This many bytes follow the database's pages, which is not the length of a SHA-256.
     #[error(
         "the snapshot is truncated, or something was appended: {0} bytes follow the database, \
          where its SHA-256 has 32; copy it again"

@@ -54,7 +54,8 @@ impl Format {
     }
 }
 
-/// Its mark has only two bytes, with which a text may begin too. So a database must follow.
+/// Whether these bytes begin a database in zlib. The mark of zlib has only two bytes, with which a
+/// text may begin too, so the content is checked.
 fn is_zlib(head: &[u8]) -> bool {
     let mut plain = [0; 20];
     Decompress::new(true).decompress(head, &mut plain, FlushDecompress::None).is_ok()

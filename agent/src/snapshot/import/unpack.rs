@@ -165,7 +165,7 @@ struct Search<'a> {
     /// Whether archives in an archive are opened.
     opens_inner: bool,
     stop: &'a Stop,
-    /// By the number of layers around a stream.
+    /// One allowance for each depth, which is the number of layers around a stream.
     allowances: [Allowance; MOST_LAYERS + 1],
     found: RefCell<Found>,
 }
@@ -195,7 +195,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Returns whether the stream is of any use.
+    /// Searches a stream, and returns whether it is a database or an archive that was opened.
     fn visit(&self, stream: &mut dyn Read, place: Place<'_>) -> Result<bool, Problem> {
         let too_deep = || Problem::Limit(format!("more than {MOST_LAYERS} layers"));
         let allowance = self.allowances.get(place.depth).ok_or_else(too_deep)?;
@@ -327,7 +327,7 @@ impl<'a> Search<'a> {
                 error @ SpoolError::Random(_) => Problem::of_vault(error),
             }
         };
-        // A spool adds 1 byte to 256.
+        // A spool needs one extra byte for every 256.
         let room = (free_bytes - free_bytes / 256).saturating_sub(TEMPORARY_RESERVE_BYTES);
         let mut spool = SpoolWriter::create(self.directory, room).map_err(failed)?;
         let mut buffer = Zeroizing::new(vec![0; COPY_BYTES]);

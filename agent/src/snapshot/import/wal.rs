@@ -9,7 +9,7 @@ use std::path::Path;
 /// etcd begins a new segment after 64 MB.
 const MAX_SEGMENT_BYTES: u64 = 256 << 20;
 
-/// The doubt if `database` is `member/snap/db`, and the log goes on after its `applied` index.
+/// A caveat if `database` is `member/snap/db`, and the WAL goes on after its `applied` index.
 pub(super) fn doubt(database: &Path, applied: u64) -> Option<Caveat> {
     let database = database.canonicalize().ok().filter(|path| path.ends_with("snap/db"))?;
     let member = database.parent()?.parent()?;

@@ -12,7 +12,7 @@ use holdfast_vault::format::hex;
 use holdfast_vault::log::Log;
 
 impl Agreement {
-    /// A voter that this agent cannot reach counts as silent.
+    /// The members' state for an admission. A voter that this agent cannot reach counts as silent.
     pub(in crate::snapshot) fn members(&self, source: &Choice) -> Members {
         let Agreement { voters, ballots, outvoted, .. } = self;
         let mut silent = voters.ids.clone();
@@ -34,7 +34,7 @@ impl Agreement {
 }
 
 impl Backup<'_> {
-    /// Has the members compare their hashes, unless they have. Fails if `source` is outvoted.
+    /// Has the members vote by their hashes, if they have not yet. Fails if `source` is outvoted.
     pub(in crate::snapshot) async fn vote_on(
         &self,
         source: &Choice,

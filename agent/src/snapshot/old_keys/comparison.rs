@@ -10,16 +10,16 @@ use holdfast_restore::text::count;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
-/// At least so many of the vault's last keys are kept, and at most twice as many, in 45 MiB.
+/// At least this many of the vault's last keys are kept, and at most twice as many, in 45 MiB.
 pub(super) const WINDOW_KEYS: usize = 200_000;
 
 /// A key's last record, without the value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Version {
-    /// 0: the key is deleted, or has never existed.
+    /// The key's create revision; 0: the key is deleted, or has never existed.
     created: i64,
     revision: i64,
-    /// How often it was written since.
+    /// etcd's version of the key: how often it was written since its creation.
     writes: i64,
     content: u64,
     is_leased: bool,
@@ -30,7 +30,7 @@ struct Version {
 pub(super) struct KeyComparison {
     /// The revision of the vault's newest snapshot.
     snapshot: i64,
-    /// The last revision of the log after it.
+    /// The last revision of the log after that snapshot.
     end: i64,
     window: usize,
     /// The versions in the cluster and in the vault, by the digest of the key. The second table has
@@ -38,7 +38,7 @@ pub(super) struct KeyComparison {
     keys: [HashMap<u64, (Version, Version)>; 2],
     /// Keys that were last written up to this revision may be in neither table.
     forgotten: i64,
-    /// The cluster's records of keys that the vault should have, and has not.
+    /// The number of the cluster's records whose keys the vault should have, but lacks.
     unknown: usize,
 }
 
@@ -100,8 +100,9 @@ impl KeyComparison {
         }
     }
 
-    /// A record that the snapshot lacks, or has with other content, is left to the backup, which
-    /// can tell corruption from a rollback. A key with a lease is expected to vanish.
+    /// The result of the comparison. A record that the snapshot lacks, or has with other content,
+    /// is left to the backup, which can tell corruption from a rollback. A key with a lease may
+    /// vanish.
     pub(super) fn result(&self) -> OldKeys {
         let (keys, end) = (|| self.keys.iter().flat_map(HashMap::values), self.end);
         let present = || keys().filter(|(own, _)| own.created > 0);
@@ -115,7 +116,7 @@ impl KeyComparison {
                 "for {records}, it has another history up to revision {end}"
             ));
         }
-        // Only an unchanged record vouches. A program may well create the same key again.
+        // Only an unchanged record proves a shared history, since a key can be created again.
         let equal = present().filter(|(own, stored)| own == stored);
         let shared = equal.map(|(own, _)| own.revision).max().unwrap_or(0);
         let missing = keys().filter(|(own, stored)| {

@@ -14,7 +14,7 @@ pub(in crate::snapshot) struct Processes {
     /// The snapshot's revision and time.
     pub(super) snapshot: (i64, i64),
     pub(super) term: u64,
-    /// The member that gave it, unless that may have restarted since.
+    /// The member that gave the snapshot, unless it may have restarted since.
     pub(super) source: Option<u64>,
     /// When each voter started, by its own clock, if it tells that.
     pub(super) started_ms: BTreeMap<u64, Option<i64>>,
@@ -25,8 +25,9 @@ impl Processes {
         *self.started_ms.get(&member)?
     }
 
-    /// `known` is from this agent's last backup. No single witness suffices: an old disk can repeat
-    /// a term, a clock can be wrong, and an agent can lose its state.
+    /// Whether members have restarted since the `stored` snapshot. `known` is from this agent's
+    /// last backup. No single sign suffices: an old disk can repeat a term, a clock can be wrong,
+    /// and an agent can lose its state.
     pub(in crate::snapshot) fn restart_since(&self, stored: &Facts, known: &Processes) -> Restart {
         let is_same = |member| Some(self.start_of(member)? == known.start_of(member)?);
         let is_own = known.snapshot == (stored.revision, stored.taken_ms);

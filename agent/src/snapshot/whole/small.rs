@@ -30,7 +30,7 @@ impl SmallBucketWalk {
         Some(SourceBucket { name, sequence })
     }
 
-    /// The next entry of that bucket.
+    /// The next entry of the current bucket.
     pub(crate) fn next_entry<'s>(&mut self, small: &'s SmallBuckets) -> Option<Entry<'s>> {
         let bucket = self.bucket.as_ref()?;
         let (_, entries) = small.iter().find(|(name, _)| name == bucket)?;
