@@ -10,7 +10,7 @@ mod repair;
 pub(crate) mod replica;
 mod stand_in;
 
-/// Whether the daily look at all of a store's revision log is due. Others see only its end.
+/// Whether the daily check of a store's whole revision log is due. Other checks see only its end.
 fn is_daily_check_due(last_ms: i64, now_ms: i64) -> bool {
     !(0..86_400_000).contains(&now_ms.saturating_sub(last_ms))
 }

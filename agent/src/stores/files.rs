@@ -47,12 +47,13 @@ enum Failure {
     Foreign,
 }
 
-/// A listed path may be on a mount that hangs, which must not hold up replicas and locks.
+/// Reads the node's files on another thread, because a mount that hangs must not hold up replicas
+/// and locks.
 async fn read(context: &Context) -> Option<NodeFiles> {
     let (config, now_ms) = (context.config.clone(), context.env.clock.now_ms());
     let read = move || Some(collect(&config.wanted_files()?, now_ms));
     let done = holdfast_vault::blocking::run(read).await;
-    // Unless it has panicked, the runtime is ending.
+    // The thread has either panicked, or was cancelled because the runtime is ending.
     done.unwrap_or_else(|error| error.try_into_panic().ok().map(|it| resume_unwind(it)))
 }
 
@@ -63,8 +64,8 @@ pub(crate) fn omissions(node: &NodeFiles) -> Option<String> {
     (!all.is_empty()).then(|| all.join("; "))
 }
 
-/// `is_recognised`: a backup has found this node's cluster to be the vault's since the files were
-/// read.
+/// Stores the node's files, unless the vault has them. `is_recognised`: a backup has found this
+/// node's cluster to be the vault's since the files were read.
 async fn store(context: &Context, node: &NodeFiles, is_recognised: bool) -> Result<(), Failure> {
     let mut vault = context.vault.current().await?;
     if vault.chain().has_files(node).await {
@@ -96,7 +97,7 @@ async fn store(context: &Context, node: &NodeFiles, is_recognised: bool) -> Resu
     Ok(())
 }
 
-/// For a process that ends after its backup; a text for each problem.
+/// Stores the files for a process that ends after its backup, and gives a text for each problem.
 pub(crate) async fn store_once(context: &Context) -> Vec<String> {
     let Some(node) = read(context).await else { return Vec::new() };
     let problem = store(context, &node, true).await.err().map(|error| error.to_string());
@@ -115,7 +116,7 @@ pub(crate) async fn wait_for_first(context: &Context) {
     }
 }
 
-/// Never ends, unless no files are to be stored.
+/// Stores the node's files whenever they change. Never ends, unless no files are to be stored.
 pub(crate) async fn keep(context: &Context, link: &LogLink) {
     let Some(mut known) = read(context).await else { return };
     let (mut attempts, mut due, mut problem) =

@@ -1,9 +1,9 @@
 //! Reads what drills, commands and other agents have found, and takes it into this agent's state.
 //!
-//! That happens before each backup and prune, after each commit, and by a timer. Stores charge for
-//! each request, so the timer is short only for the agent that writes the status, and for those
-//! that wait for a problem to end. A standby among them reads on only after a commit or a new
-//! status, which has the whole verdict.
+//! The findings are read before each backup and prune, after each commit, and by a timer. Stores
+//! charge for each request, so the timer is short only for the agent that writes the status, and
+//! for agents that wait for a problem to end. A standby that waits reads them only after a commit
+//! or a new status, which has the whole verdict.
 
 use super::nodes;
 use crate::context::Context;
@@ -37,7 +37,7 @@ pub(crate) async fn learn(context: &Context, chain: &Chain) -> Result<Verdict, C
     if seen.covered.is_none_or(|(known, at)| known != head || at.elapsed() > poll * SLOWER) {
         match control_plane(chain, &seen).await {
             Ok(found) => (seen.control_plane, seen.covered) = (found, Some((head, began))),
-            // The failures stay. The store's monitor reports a snapshot that does not open.
+            // Known failures stay. The store's monitor reports a snapshot that does not open.
             Err(error) => {
                 let text = format!("it is not known whether the control plane recovers: {error}");
                 let unknown = Observation::unknown(Check::ControlPlane, Subject::Cluster, text);
@@ -77,7 +77,7 @@ fn judge(context: &Context, chain: &Chain) -> Verdict {
     let replicas = nodes::neglected_replicas(current, chain);
     let (state, seen) = (&mut current.state, &current.seen);
     let own = state.agent_id;
-    // What it has ended stays ended, also if its state file was lost.
+    // A failure that this agent has ended stays ended, even if its state file was lost.
     let records = seen.evidence.records.iter().filter(|record| record.agent == own);
     let mut earlier = Vec::from_iter(records.flat_map(|record| of_record(record, now_ms)));
     earlier.retain(|old| old.outcome == Outcome::Passed && state.observed.is_empty());
@@ -112,7 +112,7 @@ fn judge(context: &Context, chain: &Chain) -> Verdict {
     verdict
 }
 
-/// Like [`learn`], and checks the reported damage of the snapshots from number `from` on.
+/// Runs [`learn`], and then checks the reported damage of the snapshots from number `from` on.
 pub(crate) async fn examine(
     context: &Context,
     vault: &mut Vault,
@@ -126,7 +126,7 @@ pub(crate) async fn examine(
     Ok(judge(context, vault.chain()))
 }
 
-/// Deletes the objects that no reader needs any more.
+/// Deletes the records of agents that are gone, unless they have a failure that stands.
 pub(crate) async fn sweep(context: &Context, chain: &Chain, verdict: &Verdict) {
     let Evidence { mut records, status, .. } = context.shared.lock().seen.evidence.clone();
     let now_ms = context.env.clock.now_ms();
@@ -143,7 +143,7 @@ pub(crate) async fn sweep(context: &Context, chain: &Chain, verdict: &Verdict) {
     }
 }
 
-/// Learns outside of a job. If that fails, what was known stays.
+/// Reads the findings outside of a job. If that fails, what was known stays.
 pub(crate) async fn look(context: &Context) {
     let reading = async {
         let vault = context.vault.current().await?;
@@ -162,7 +162,7 @@ pub(crate) async fn look(context: &Context) {
     }
 }
 
-/// Never ends.
+/// Reads the findings after each commit, on request and by a timer. Never ends.
 pub(crate) async fn watch(context: &Context, link: &LogLink) {
     let (mut commits, mut requests) = (context.vault.commits(), link.check_wanted.subscribe());
     let shared = &context.shared;

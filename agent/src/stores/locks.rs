@@ -58,7 +58,7 @@ fn all(context: &Context) -> Vec<LockedStore<'_>> {
     store.collect()
 }
 
-/// Never ends, unless there is nothing to lock.
+/// Extends the object locks of all stores. Never ends, unless there is nothing to lock.
 pub(crate) async fn keep(context: &Context, link: &LogLink) {
     join_all(all(context).into_iter().map(|store| store.keep(link))).await;
 }
@@ -115,7 +115,8 @@ impl LockedStore<'_> {
                     Err(error) => failing.note(&error.to_string()),
                 }
                 match &self.hidden {
-                    // The first sight may be that of a prune at the same moment.
+                    // Only a second sighting is an alarm, since a running prune may cause the
+                    // first.
                     Some(hidden) if was_hidden => hiding.raise(&hidden.to_string()),
                     Some(_) => self.passed = None,
                     None => hiding.succeeded(),
@@ -154,7 +155,8 @@ impl LockedStore<'_> {
         let is_recent = |at: &Instant| at.elapsed() < self.interval();
         let passed = passed.filter(|(_, at)| is_recent(at));
         let mut known = self.vault.take();
-        // An earlier moment does not change, and finding it again lists the whole bucket.
+        // A vault opened as of an earlier moment is kept between passes, because it does not
+        // change, and finding that moment again lists the whole bucket.
         known.take_if(|vault| passed.is_none() && !is_whole(vault));
         if let Some(vault) = &mut known
             && vault.poll().await.is_err()
@@ -188,7 +190,8 @@ impl LockedStore<'_> {
         Ok(())
     }
 
-    /// Opens the vault; a hidden one as it was before, so that its originals stay locked.
+    /// Opens the vault. If the bucket hides objects, opens it as of the moment before that, so that
+    /// the original versions stay locked.
     async fn open(&mut self, cluster: ClusterId) -> Result<Vault, OpenError> {
         let Context { config, env, .. } = self.context;
         let place = vaults::cluster_place(config, env, (self.number, cluster))?;
@@ -211,7 +214,7 @@ impl LockedStore<'_> {
     }
 }
 
-/// Whether it is the present vault, without a gap.
+/// Whether the vault was opened as of the present, and its chain has no gap.
 fn is_whole(vault: &Vault) -> bool {
     vault.store().past_ms().is_none() && vault.chain().gaps().is_empty()
 }

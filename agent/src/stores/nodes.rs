@@ -10,14 +10,14 @@ use holdfast_vault::chain::Chain;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The time between two looks at the wall clock, which can jump. They make no request.
+/// The time between two looks at the wall clock, which can jump. A look costs no request.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The time between two looks until the record is written for the first time.
 const FIRST_LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The time limit for writing when the daemon stops.
 const LAST_WRITE_LIMIT: Duration = Duration::from_secs(2);
 
-/// Renews the record. Never ends.
+/// Renews this node's record in the vault. Never ends.
 pub(crate) async fn keep(context: &Context, link: &LogLink) {
     loop {
         if belongs_to_vault(context, link)
@@ -35,7 +35,7 @@ pub(crate) async fn keep(context: &Context, link: &LogLink) {
     }
 }
 
-/// The agent of another cluster must not leave its policy in this vault.
+/// Whether this agent's cluster is the vault's. No other agent may leave its policy there.
 fn belongs_to_vault(context: &Context, link: &LogLink) -> bool {
     let has_backed_up = context.shared.lock().state.last_backup_ms > 0;
     link.role() != Role::Undecided || has_backed_up && !link.is_outsider()
@@ -44,13 +44,13 @@ fn belongs_to_vault(context: &Context, link: &LogLink) -> bool {
 /// Tells the other nodes that this daemon no longer keeps its replicas.
 pub(crate) async fn leave(context: &Context) {
     if !context.config.vault.replicas.is_empty() && context.shared.lock().nodes.written.is_some() {
-        // Otherwise the lease runs out.
+        // If this write fails, the record's lease runs out instead.
         let _ = tokio::time::timeout(LAST_WRITE_LIMIT, context.record_node(Tenure::Stopping)).await;
     }
 }
 
-/// Reads the nodes again if they may have changed. While they disagree on the replicas, that is
-/// each time.
+/// Reads the nodes' records again if they may have changed, and always while they disagree on the
+/// replicas.
 pub(crate) async fn refresh(
     context: &Context,
     chain: &Chain,

@@ -42,7 +42,7 @@ pub(super) struct Window {
     has_failed: bool,
     /// Whether the last prune or pack had failed at the last check.
     knows_failed_job: bool,
-    /// `None`: the agent is on standby.
+    /// Since when this agent keeps the replicas; `None` while it is on standby.
     keeps_replicas_since_ms: Option<i64>,
 }
 
@@ -70,7 +70,8 @@ impl Window {
         self.has_failed
     }
 
-    /// Looks at the window if that is due, and reports the shortfalls. `newest` is sound.
+    /// Checks the window if that is due, and reports the shortfalls. `newest` must be a sound
+    /// state.
     #[holdfast_vault::boxed(?Send)]
     pub(super) async fn check(&mut self, context: &Context, vault: &Vault, newest: &Restorable) {
         let chain = vault.chain();
@@ -110,7 +111,7 @@ impl Window {
             record(&mut current.state, &all)
         };
         for (kind, text) in describe(vault.store().address(), &all) {
-            // Its own log and its own replicas raise alarms when they fail.
+            // This agent's own log and replicas raise alarms when they fail.
             let has_alarm = kind == "replica" || kind == "log_writer" && own_log.is_some();
             if grown.contains(&kind) && !has_alarm {
                 tracing::error!(shortfall = text, "The vault does not keep its promise.");

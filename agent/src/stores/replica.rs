@@ -86,7 +86,7 @@ fn all<'a>(context: &'a Context, link: &'a LogLink) -> Vec<Replica<'a>> {
         .collect()
 }
 
-/// Never ends.
+/// Keeps all replicas up to date. Never ends.
 pub(crate) async fn keep(context: &Context, link: &LogLink) {
     join_all(all(context, link).iter().map(|replica| {
         let stand_in = replica.stand_in.watch(context, link, replica.index);
@@ -151,7 +151,7 @@ impl Replica<'_> {
                 }
             }
             attempts.succeeded();
-            // Otherwise the check that follows the copy tells.
+            // If this agent copies, the check after the copy ends these problems instead.
             if self.is_left_to_writer() {
                 for kind in [Kind::ReplicaLog, Kind::ReplicaLoss] {
                     self.context.shared.set_problem(kind, self.address(), None);
@@ -160,7 +160,8 @@ impl Replica<'_> {
         }
     }
 
-    /// Compares all of the log once a day, and if the replica `may_have_loss`.
+    /// Copies the vault to the replica. The whole log is compared once a day, and whenever the
+    /// replica `may_have_loss`.
     async fn copy(&self, may_have_loss: bool) -> Result<(), ReplicaError> {
         let config = &self.context.config.vault;
         let places = VaultPlace::configured(config, &self.context.env)?.replicas(config)?;
@@ -207,7 +208,7 @@ impl Replica<'_> {
             tracing::warn!(%error, "Pruned objects stay in the replica until a `vault copy` may delete them.");
         }
         if findings.iter().any(|record| record.content.is_err()) {
-            // They may have named any object.
+            // A record of findings that cannot be read may have named any object.
             report.unavailable = vault.copy_to(&store, CopyMode::Heal).await?.unavailable;
         }
         if report.mark.commit != last.mark.commit
@@ -313,8 +314,8 @@ impl Replica<'_> {
     }
 }
 
-/// Deletes the findings in a replica that a copy has dealt with. Those stay that name a `lost`
-/// object, or that a check has written again meanwhile; the next copy reads their objects.
+/// Deletes the findings in a replica that a copy has dealt with. A finding stays if it names a
+/// `lost` object, or if a check has written it again meanwhile; the next copy reads its objects.
 async fn delete_healed(vault: &Vault, store: &Store, handled: &[AgentRecord], lost: &[String]) {
     if handled.is_empty() {
         return;
@@ -329,7 +330,7 @@ async fn delete_healed(vault: &Vault, store: &Store, handled: &[AgentRecord], lo
     }
 }
 
-/// `false`: neither the spool nor the vault has the object.
+/// Copies one log object to a replica. `false`: neither the spool nor the vault has it.
 async fn copy_log(
     newest: &Sealed,
     (epoch, number): Place,

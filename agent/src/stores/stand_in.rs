@@ -1,8 +1,8 @@
 //! Decides whether an agent on standby copies to one of its replicas.
 //!
-//! Usually the log's writer does that. It does not if its configuration lacks the replica, or if
-//! the address is a path that leads to another disk on its machine. Each new writer makes a commit,
-//! so the standby decides again after each commit.
+//! Usually the log's writer copies to it, unless the writer's configuration lacks the replica, or
+//! the address is a path that leads to another disk on the writer's machine. Each new writer makes
+//! a commit, so the standby decides again after each commit.
 
 use crate::context::Context;
 use crate::log::{LogLink, Role};
@@ -24,7 +24,7 @@ pub(super) struct StandIn {
 #[derive(Default)]
 struct Commits {
     newest: u64,
-    /// The last one after which it has decided.
+    /// The newest commit for which the standby has decided.
     decided: u64,
 }
 
@@ -41,7 +41,7 @@ impl StandIn {
         loop {
             commits.newest =
                 commits.newest.max(context.vault.witness().map_or(0, |seen| seen.number));
-            // A third of the age at which the end of a log is overdue, or less.
+            // The heartbeat is at most a third of the age at which the log counts as overdue.
             tokio::time::sleep(log.heartbeat()).await;
             let Some(access) = context.vault.access().filter(|_| link.role() == Role::Standby)
             else {
