@@ -164,7 +164,7 @@ impl KeyFiles {
             .filter_map(|path| exposure(path))
     }
 
-    /// Reads them.
+    /// Reads the key files, and gives the providers that wrap and unwrap data keys.
     ///
     /// # Errors
     /// [`OpenError::Keys`], [`OpenError::RecoveryKey`], [`OpenError::NoKeys`].
@@ -234,7 +234,7 @@ fn read_recovery_key(path: &Path) -> Result<RecoveryKey, OpenError> {
 /// A vault's address, its keys, and which of its clusters is meant.
 #[derive(Debug, Clone)]
 pub struct VaultPlace {
-    /// Its address.
+    /// The vault's address.
     pub address: Address,
     /// The keys.
     pub providers: Providers,
@@ -259,7 +259,7 @@ impl VaultPlace {
         VaultPlace::with_keys(config, &key_files(config), env)
     }
 
-    /// The same for a look at its store, before there are keys.
+    /// The vault of the agent's configuration without keys, for a look at its store.
     ///
     /// # Errors
     /// The address is not valid.
@@ -284,7 +284,7 @@ impl VaultPlace {
         })
     }
 
-    /// The same vault in each of the configured replicas.
+    /// This vault in each of the configured replicas.
     ///
     /// # Errors
     /// An address is not valid.
@@ -321,12 +321,12 @@ impl VaultPlace {
         hidden::search(store, &|| self.options()).await.ok()?
     }
 
-    /// The same, if a deletion can explain `error`.
+    /// What a versioned bucket hides of the vault, if a deletion can explain `error`.
     pub async fn hidden_by(&self, store: &Store, error: &VaultError) -> Option<Hidden> {
         if error.may_be_loss() { self.hidden(store).await } else { None }
     }
 
-    /// Opens it.
+    /// Opens the vault.
     ///
     /// # Errors
     /// See [`OpenError`].
@@ -341,7 +341,7 @@ impl VaultPlace {
         }
     }
 
-    /// The options for opening it.
+    /// The options for opening the vault.
     pub fn options(&self) -> VaultOptions {
         let (clock, entropy) = (self.env.clock.0.clone(), (self.env.entropy)());
         let mut options =

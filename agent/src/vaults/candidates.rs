@@ -26,12 +26,12 @@ pub struct Places<'a> {
     pub own: &'a VaultPlace,
     /// The other stores of its configuration.
     pub others: &'a [VaultPlace],
-    /// How long each of them may take.
+    /// How long each store may take to answer.
     pub timeout: Duration,
 }
 
 impl<'a> Places<'a> {
-    /// These stores.
+    /// The store `own` and the `others`, each with this timeout.
     pub fn new(own: &'a VaultPlace, others: &'a [VaultPlace], timeout: Duration) -> Places<'a> {
         Places { own, others, timeout }
     }
@@ -41,7 +41,7 @@ impl<'a> Places<'a> {
 pub struct Collected {
     /// The vault's default state.
     pub state: DefaultState,
-    /// That state first, and then all others.
+    /// The vault's default state first, and then all other candidates.
     pub all: Vec<Candidate>,
 }
 
@@ -145,7 +145,8 @@ async fn by_deadline<T>(
     read.unwrap_or_else(|_| Err("it did not answer in time".into()))
 }
 
-/// A state that is offered as it is: what its store has lost is of no use.
+/// Another store's state as a candidate, with a text. It counts only up to the revision that can be
+/// restored, since what that store has lost is of no use.
 fn offered(holder: Holder, state: &DefaultState) -> (Candidate, String) {
     let mut candidate = state.candidate.clone();
     let revision = candidate.position.revision;
@@ -160,7 +161,7 @@ struct StoreContent<'a> {
     is_own: bool,
     /// The cluster's own chain, unless that is the vault that is read.
     opened: Option<Result<(Vault, DefaultState), Failure>>,
-    /// Its fallback chains, which open without that chain.
+    /// The cluster's fallback chains, which open without the cluster's own chain.
     chains: Result<Vec<MarkedFallback>, Failure>,
 }
 
@@ -208,7 +209,7 @@ impl<'a> StoreContent<'a> {
         format!("choose it with{from} --cluster {chain}")
     }
 
-    /// Stands for its fallback chains if they cannot be listed.
+    /// A candidate that stands for the store's fallback chains if they cannot be listed.
     fn unlisted(&self) -> Option<Candidate> {
         // One line is enough for a store that gives no answer at all.
         let error = self.chains.as_ref().err().filter(|_| !matches!(self.opened, Some(Err(_))))?;
@@ -216,7 +217,7 @@ impl<'a> StoreContent<'a> {
         Some(unknown(Holder::FallbackChain, "", self.failure_quality(), text))
     }
 
-    /// What the cluster's own chain in it offers to somebody who reads this `vault`.
+    /// What the cluster's own chain in this store offers to somebody who reads `vault`.
     fn candidate(&self, vault: &Vault) -> Option<Candidate> {
         let address = self.place.address.to_string();
         let role = if self.place.store_number == 0 { "vault" } else { "replica" };
@@ -247,8 +248,9 @@ impl<'a> StoreContent<'a> {
     }
 }
 
-/// A copy that has become the vault for a while has commits of its own, so their numbers tell
-/// nothing. Its timeline is abandoned only if the vault's chain has gone on from it.
+/// How the timeline of a `copy` relates to the vault's. Commit numbers do not tell, because a copy
+/// that was the vault for a while has commits of its own. Its timeline is abandoned only if the
+/// vault's chain has gone on from it.
 fn timeline_of(copy: &Commit, vault: &Commit) -> Timeline {
     let id = copy.timeline.as_ref().map(|timeline| &timeline.timeline_id);
     let mut known = vault.timeline.iter().chain(&vault.earlier_timelines);

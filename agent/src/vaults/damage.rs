@@ -44,7 +44,7 @@ impl DamagedObject {
         DamagedObject { id: id.to_string(), detail: detail.into(), repaired: false, found }
     }
 
-    /// The same as an observation.
+    /// This damage as a failed observation.
     pub fn observation(&self) -> Observation {
         let (subject, at) = (Subject::Object(self.id.clone()), self.found);
         Observation {
@@ -67,7 +67,7 @@ impl DamagedObject {
     }
 }
 
-/// The present.
+/// The chain's newest commit and the present time.
 pub fn stamp(chain: &Chain) -> Stamp {
     Stamp { commit: chain.head().number, time_ms: chain.access().clock().now_ms() }
 }
@@ -77,7 +77,7 @@ pub fn of_findings(chain: &Chain, findings: &[CheckFinding]) -> Vec<DamagedObjec
     findings.iter().filter_map(|found| of_object(chain, &found.object, &found.detail)).collect()
 }
 
-/// The same for the names of objects that cannot be read.
+/// The damaged objects for these names of objects that cannot be read.
 pub fn of_unreadable(chain: &Chain, names: &[String]) -> Vec<DamagedObject> {
     let detail = |name: &String| format!("{name} is missing or damaged");
     let others = names.iter().filter_map(|name| of_object(chain, name, &detail(name)));
@@ -99,7 +99,8 @@ pub fn of_log(chain: &Chain, log: &Log) -> Vec<DamagedObject> {
     newest_of_log(chain, log, log.damaged())
 }
 
-/// Of each row of consecutive ones only the first, which is enough to end a route.
+/// The damaged objects of `log`, but of consecutive ones only the first, which is enough to end a
+/// route.
 pub(crate) fn holes_of_log(chain: &Chain, log: &Log) -> Vec<DamagedObject> {
     let (mut damaged, mut previous) = (log.damaged(), None);
     damaged.retain(|&(epoch, number), _| {
@@ -108,7 +109,7 @@ pub(crate) fn holes_of_log(chain: &Chain, log: &Log) -> Vec<DamagedObject> {
     newest_of_log(chain, log, damaged)
 }
 
-/// A lost pack stands for its log objects.
+/// The newest of the `damaged` log objects. A lost pack stands for the objects in it.
 fn newest_of_log(chain: &Chain, log: &Log, damaged: BTreeMap<Place, String>) -> Vec<DamagedObject> {
     let own = damaged.into_iter().rev().filter(|(place, _)| log.packs().of(*place).is_none());
     let own =
@@ -117,7 +118,7 @@ fn newest_of_log(chain: &Chain, log: &Log, damaged: BTreeMap<Place, String>) -> 
     all.map(|(name, detail)| of_name(chain, name, detail)).collect()
 }
 
-/// An object that no snapshot needs.
+/// A damaged log object or pack, by its name. No snapshot needs it, so it counts as repaired.
 fn of_name(chain: &Chain, id: String, detail: String) -> DamagedObject {
     DamagedObject { id, detail, repaired: true, found: stamp(chain) }
 }
@@ -143,7 +144,7 @@ pub fn located(snapshot: u64, found: &[DamagedObject]) -> Option<Observation> {
     Some(Observation::passed(Check::Integrity, Subject::Snapshot(snapshot), found.first()?.found))
 }
 
-/// Their ids.
+/// The ids of these objects, without log objects and packs.
 pub fn ids(damaged: &[DamagedObject]) -> BTreeSet<ObjectId> {
     damaged.iter().filter_map(|one| one.id.parse().ok()).collect()
 }
@@ -228,7 +229,7 @@ pub(crate) async fn examine(vault: &mut Vault, verdict: &Verdict, from: u64) -> 
             let Ok(report) = vault.check(&options).await else { continue };
             let (objects, _) = confirm(vault, &of_findings(vault.chain(), &report.findings)).await;
             all.extend(objects.iter().map(DamagedObject::observation));
-            // From here on the damage belongs to these objects.
+            // If damaged objects were found, they replace the finding about the snapshot.
             report.sound.contains(&number) || !objects.is_empty()
         };
         all.extend(has_ended.then(|| Observation::passed(found.check, found.subject.clone(), at)));

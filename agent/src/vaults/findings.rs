@@ -34,7 +34,7 @@ pub async fn examine(
     Ok((judge(vault.chain(), &all), found))
 }
 
-/// Adds to the object that the commands of this machine share.
+/// Adds observations to the record in the vault that all commands of this machine share.
 pub async fn record(chain: &Chain, found: Vec<Observation>) -> Result<(), ChainError> {
     let (agent, written_ms) = (machine::id("".as_ref()), damage::stamp(chain).time_ms);
     let records = agents::read(chain.access()).await?;

@@ -12,11 +12,11 @@ const RECOVERY: &str = "recovery";
 /// Why a key must be kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need {
-    /// It wraps new seeds.
+    /// The key wraps new data keys.
     Current,
     /// It is the recovery key.
     Paper,
-    /// It opens seeds of this chain that the first key does not open.
+    /// The key opens data keys of this chain that the first key does not open.
     UntilRewrap,
     /// Another cluster in the vault needs it.
     OtherCluster,
@@ -30,7 +30,7 @@ pub enum Need {
     Nobody,
 }
 
-/// Keys that this chain does not need, but a replica without its rewrap, or another chain.
+/// Keys that this chain does not need, but that another chain or a replica without the rewrap does.
 #[derive(Debug, Default)]
 pub struct OtherNeeds {
     keys: Vec<KeyUse>,

@@ -35,7 +35,7 @@ pub struct Choice {
     pub source: &'static str,
     /// The policy of the nodes, with the rules of the flags.
     all: Policy,
-    /// The head's policy, if the nodes state rules and none states these.
+    /// The head's policy, if nodes state retention rules and none of them states the head's.
     unexplained: Option<AgentPolicy>,
 }
 
@@ -51,7 +51,7 @@ pub enum Refusal {
     /// The record of a present node cannot be read.
     #[error("{0}; or say what to keep, with the --keep options and --keep-log")]
     UnknownPolicy(String),
-    /// A setting of this machine's configuration has two readings.
+    /// A duration in this machine's configuration may be meant as minutes or as months.
     #[error("{0}")]
     Ambiguous(String),
     /// The head's rules apply, but cannot be used here.
@@ -137,8 +137,9 @@ impl Choice {
         self.all.by_zone(self.policy.interval).skip(1)
     }
 
-    /// The options of the prune, and what has become weaker without the operator's confirmation.
-    /// If there is any, the prune keeps all commits, because only they record the stronger policy.
+    /// The options of the prune, and a text for each setting that has become weaker without the
+    /// operator's confirmation. If there is one, the prune keeps all commits, because only they
+    /// record the stronger policy.
     pub fn options(
         &self,
         request: &Request,

@@ -1,5 +1,5 @@
-//! Writes what keeps a vault from opening or from taking backups: its wrapped keys and commits from
-//! a replica, its root, and a bridge over a gap that no replica fills.
+//! Repairs a vault that does not open or takes no backups: copies wrapped keys and commits from a
+//! replica, rebuilds the root, and bridges a gap that no replica fills.
 
 use super::{OpenError, VaultPlace, open, with_witness};
 use crate::config::Config;
@@ -11,7 +11,7 @@ use holdfast_vault::{Store, Vault};
 use std::error::Error;
 use std::time::Duration;
 
-/// A replica that is away must not hold up the alarm.
+/// How long opening a replica may take. One that is away must not hold up the alarm.
 pub(crate) const REPLICA_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Opens the vault for a writer. If a loss prevents that, repairs it first. A vault whose gap
@@ -41,8 +41,8 @@ pub async fn open_or_repair(
     Ok(vault)
 }
 
-/// Leaves a replica alone unless a configuration names it as the vault, because a commit of its own
-/// would end its updates.
+/// Bridges a gap in the chain. A replica is left alone unless a configuration file names it as the
+/// vault, because a commit of its own would end its updates.
 async fn bridge_gap(config: &Config, vault: &mut Vault) -> Result<(), VaultError> {
     let marker = vault.access().names().replica();
     if !vault.chain().gaps().is_empty()
@@ -53,7 +53,7 @@ async fn bridge_gap(config: &Config, vault: &mut Vault) -> Result<(), VaultError
     Ok(())
 }
 
-/// `true`: the vault may open now.
+/// Repairs the vault from its replicas, and rebuilds a lost root. `true`: the vault may open now.
 async fn repair(
     config: &Config,
     env: &Env,
@@ -98,8 +98,8 @@ async fn repair(
     Ok(is_root_lost || is_changed)
 }
 
-/// Copies what the vault's own chain needs, and wraps its seeds anew if the replica is too old to
-/// have their wraps. Gives the number of copied objects; `None`: there is no vault to repair.
+/// Copies what the vault's own chain needs, and wraps its data keys anew if the replica is too old
+/// to have their wraps. Gives the number of copied objects; `None`: there is no vault to repair.
 async fn repair_from(
     replica: &Vault,
     store: Store,

@@ -1,4 +1,4 @@
-//! Reads what a recovery sheet says about its vault. `holdfast setup` writes that in comments.
+//! Reads what a recovery sheet says about its vault, in the comments that `holdfast setup` writes.
 
 use holdfast_policies::document::read_text;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ pub struct Sheet {
 }
 
 impl Sheet {
-    /// `None`: it is a plain key file, or cannot be read.
+    /// Reads a recovery sheet; `None` if the file is a plain key file, or cannot be read.
     pub fn read(path: &Path) -> Option<Sheet> {
         let bytes = super::read(path).ok()?;
         let text = read_text(&bytes).ok()?;

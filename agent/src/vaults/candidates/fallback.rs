@@ -19,11 +19,11 @@ pub(crate) enum ChainContent {
 }
 
 impl ChainContent {
-    /// `opened` is the fallback chain, or why it does not open.
+    /// Finds out what a fallback chain holds. `opened` is the chain, or why it does not open.
     #[holdfast_vault::boxed(?Send)]
     pub(crate) async fn of(chain: &MarkedFallback, opened: Result<&Vault, String>) -> ChainContent {
         let is_empty = |vault: &&Vault| vault.chain().catalogue().latest().is_none();
-        // The first commit has no snapshot, and neither has that of a rewrap.
+        // Neither a chain's first commit nor the commit of a rewrap has a snapshot.
         let lists_none = chain.newest_commit <= 1 || opened.as_ref().is_ok_and(is_empty);
         match opened {
             _ if lists_none && chain.bodies.is_empty() => {
