@@ -1,4 +1,4 @@
-//! What the log, the replicas and the jobs all need.
+//! The configuration, state and open vault that the log, the replicas and the jobs share.
 
 mod nodes;
 mod owner;
@@ -22,7 +22,7 @@ use holdfast_policies::schedule::Schedule;
 use jiff::Timestamp;
 use std::sync::Arc;
 
-/// Cheap to clone.
+/// What all parts of a running agent share. Cheap to clone.
 #[derive(Clone)]
 pub struct Context {
     /// The configuration.
@@ -72,7 +72,7 @@ impl Context {
         self.shared.changed.notify_one();
     }
 
-    /// Records the results of its own checks.
+    /// Records the results of this agent's own checks.
     pub(crate) fn observe(&self, found: impl IntoIterator<Item = Observation>) {
         self.shared.lock().state.observe(found);
     }
@@ -129,7 +129,7 @@ impl Context {
         self.shared.set_problem(Kind::Configuration, "", config.prune_obstacle());
     }
 
-    /// Takes over the run history and writes the state file.
+    /// Copies the run history into the state, and writes the state file.
     ///
     /// # Errors
     /// [`StateError::Io`].
@@ -142,7 +142,7 @@ impl Context {
         current.save(&self.config.state_directory)
     }
 
-    /// The agent's status for the vault; `None`: that has never opened.
+    /// The agent's status, ready to be written to the vault; `None` if the vault has never opened.
     pub(crate) fn status(&self, plan: Plan) -> Option<status::Pending> {
         Some(status::pending(&self.shared, self.vault.access()?, &self.rounds(), plan))
     }

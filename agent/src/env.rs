@@ -26,8 +26,8 @@ const STACK_BYTES: usize = 16 << 20;
 pub struct Thread {
     /// Its name.
     pub name: String,
-    /// With this, the thread waits for its own connections and timers, and calls it before each
-    /// wait. Then an event wakes one thread and not two.
+    /// If set, the thread gets a runtime of its own, and calls this function before each wait. An
+    /// event then wakes one thread instead of two.
     pub on_park: Option<fn()>,
     /// Makes the work on that thread.
     pub work: Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>,
@@ -43,7 +43,7 @@ impl Thread {
                 own.thread_name(name).max_blocking_threads(4).on_thread_park(on_park);
                 own.enable_all().build()
             });
-            // Without a runtime of its own it only needs more processor time.
+            // The shared runtime works too, and only costs more processor time.
             let Some(Ok(own)) = own else { return shared.block_on(work()) };
             own.block_on(work());
             own.shutdown_background();
@@ -52,7 +52,7 @@ impl Thread {
     }
 }
 
-/// Cheap to clone.
+/// The clock, randomness, stores, KMS and threads that the agent uses. Cheap to clone.
 #[derive(Clone)]
 pub struct Env {
     /// The time of day.
