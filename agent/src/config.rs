@@ -307,7 +307,7 @@ impl Config {
     /// The schedule of backups on this machine. The jitter depends on the vault's address, the
     /// cluster's endpoints and the machine's name, so that agents which all ask 127.0.0.1 start at
     /// different times, too.
-    pub fn rounds(&self) -> Schedule {
+    pub fn backup_schedule(&self) -> Schedule {
         let seed =
             format!("{}\n{}\n{}", self.vault.url, self.etcd.endpoints.join("\n"), self.machine);
         let schedule = self.schedule.rounds.schedule(&self.schedule.time_zone);

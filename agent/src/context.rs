@@ -51,8 +51,8 @@ impl Context {
     }
 
     /// The schedule of backups on this machine.
-    pub fn rounds(&self) -> Schedule {
-        self.config.rounds()
+    pub fn backup_schedule(&self) -> Schedule {
+        self.config.backup_schedule()
     }
 
     /// The members that differ from the majority.
@@ -137,14 +137,14 @@ impl Context {
         let (mut current, now) = (self.shared.lock(), self.env.clock.now());
         current.state.set_run_history(history);
         current.state.metrics = self.metrics.written();
-        let problems = current.health().problems_and_warnings(&self.rounds(), now);
+        let problems = current.health().problems_and_warnings(&self.backup_schedule(), now);
         current.state.note_problems(problems.iter().map(Problem::id), now.as_millisecond());
         current.save(&self.config.state_directory)
     }
 
     /// The agent's status, ready to be written to the vault; `None` if the vault has never opened.
     pub(crate) fn status(&self, plan: Plan) -> Option<status::Pending> {
-        Some(status::pending(&self.shared, self.vault.access()?, &self.rounds(), plan))
+        Some(status::pending(&self.shared, self.vault.access()?, &self.backup_schedule(), plan))
     }
 
     /// Writes the status of a process that is about to end.
@@ -164,7 +164,7 @@ impl Context {
     pub(crate) fn hook_status(&self, is_standby: bool, now: Timestamp) -> HookStatus {
         let current = self.shared.lock();
         let health = current.health();
-        let report = health.evaluate(&self.rounds(), now);
+        let report = health.evaluate(&self.backup_schedule(), now);
         let after = self.config.hooks.as_ref().map_or(1, |hooks| hooks.after_failures);
         let problems = health.problems_for_hooks(&report, after);
         let mut status = HookStatus::of(&current.state, problems, &self.config);

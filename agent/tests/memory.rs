@@ -146,8 +146,8 @@ async fn a_failed_drill_is_remembered_until_one_passes() {
     drill.0.store(true, Ordering::Relaxed);
     second.run(Job::Drill).await;
     assert_eq!(shared.lock().state.drill_failure, None::<DrillFailure>);
-    let rounds = site.config(&url, DRILL).rounds();
-    let health = shared.lock().health().evaluate(&rounds, Timestamp::now());
+    let backups = site.config(&url, DRILL).backup_schedule();
+    let health = shared.lock().health().evaluate(&backups, Timestamp::now());
     assert!(!health.page().contains("drill failed"), "{health:?}");
 }
 

@@ -160,7 +160,7 @@ async fn two_agents_during_writes_begin_no_new_timeline() {
             etcd.put("k/7", &[b'y'; 100]).await;
         }
     };
-    let rounds = async {
+    let backups = async {
         for _ in 0..3 {
             for outcome in both(&site, &etcd).await {
                 match outcome {
@@ -174,7 +174,7 @@ async fn two_agents_during_writes_begin_no_new_timeline() {
         }
         stop.send(()).unwrap();
     };
-    tokio::join!(writes, rounds);
+    tokio::join!(writes, backups);
     let vault = site.open().await;
     let timelines: std::collections::BTreeSet<_> =
         vault.snapshots().into_iter().map(|entry| entry.timeline_id).collect();

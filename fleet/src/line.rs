@@ -332,9 +332,9 @@ fn title(check: Check) -> &'static str {
     match check {
         Check::NewestState | Check::Integrity | Check::Rebuild => "Backup damaged",
         Check::Stores => "Backups late or incomplete",
-        Check::Round => "Alarm from a backup",
+        Check::Findings => "Alarm from a backup",
         Check::History => "Other timeline",
-        Check::Backup | Check::LastRound => "Backup failed",
+        Check::Backup | Check::LastBackup => "Backup failed",
         Check::Service => "Alarm from an agent",
         Check::Replica => "Replica behind",
         Check::Locks => "Locks not extended",

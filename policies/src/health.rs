@@ -81,7 +81,7 @@ pub fn assess(observations: &[Observation], inventory: &Inventory, now_ms: i64) 
             Subject::Snapshot(_) if is_damage => {}
             Subject::Snapshot(_) => verdict.notes.push(found.clone()),
             _ if found.outcome == Outcome::Unknown => verdict.notes.push(found.clone()),
-            _ if found.check >= Check::LastRound => verdict.warnings.push(found.clone()),
+            _ if found.check >= Check::LastBackup => verdict.warnings.push(found.clone()),
             _ => verdict.problems.push(found.clone()),
         }
     }
@@ -109,13 +109,13 @@ pub fn standing(observations: &[Observation], now_ms: i64) -> Vec<&Observation> 
         observations.iter().partition(|seen| seen.outcome == Outcome::Passed);
     let mut kept: Vec<&Observation> = Vec::new();
     for found in open.into_iter().filter(|found| found.stands(passes.iter().copied(), now_ms)) {
-        // A round can find several things in the cluster, but a drill or an object has one result.
+        // A backup can find several things in the cluster, but a drill or an object has one result.
         let is_stored = matches!(found.subject, Subject::Object(_) | Subject::Snapshot(_));
         let has_one_result = is_stored
             || found.check.is_drill()
             || matches!(
                 found.check,
-                Check::History | Check::Backup | Check::LastRound | Check::LastDrill
+                Check::History | Check::Backup | Check::LastBackup | Check::LastDrill
             );
         let is_same = |known: &&mut &Observation| {
             (known.check, known.outcome) == (found.check, found.outcome)

@@ -3,11 +3,11 @@
 //! - A segment is copied if less than 60 % of its bytes are live, or if at least eight neighbours
 //!   below half the target size can be joined. A segment without live bytes is dropped without
 //!   copying, and does not count for the budget.
-//! - One round uploads at most max(128 MiB, 5 % of the live bytes) again, beginning with the best
+//! - One backup uploads at most max(128 MiB, 5 % of the live bytes) again, beginning with the best
 //!   gain per byte.
 //! - A segment in a join is never larger than the others of its group together. So each time a
 //!   record is joined again, the size of its segment at least doubles, and the upload volume grows
-//!   with the logarithm of the number of rounds.
+//!   with the logarithm of the number of backups.
 //! - Short-lived segments (with superseded records that the next compaction removes) are dropped,
 //!   never copied. After eight newer ones, such a segment no longer counts as short-lived.
 //! - Each segment is in at most one group.
@@ -31,9 +31,9 @@ pub(crate) const TARGET_FLOOR_BYTES: u64 = 8 * MIB;
 pub(crate) const SPARSE_PERCENT: u64 = 60;
 /// The smallest number of neighbours that are joined.
 pub(crate) const JOIN_NEIGHBOURS: usize = 8;
-/// The minimum budget of a round, sealed bytes.
+/// The minimum budget of a backup, sealed bytes.
 pub(crate) const BUDGET_FLOOR_BYTES: u64 = 128 * MIB;
-/// The share of live bytes that a round may upload again, percent.
+/// The share of live bytes that a backup may upload again, percent.
 pub(crate) const BUDGET_PERCENT: u64 = 5;
 /// The gain of having one object less, bytes. A request takes about as long as transferring this
 /// much at 20 MiB/s.
@@ -55,14 +55,14 @@ pub struct SegmentFact {
     pub short_lived: bool,
 }
 
-/// The plan for one round.
+/// The plan for one backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MergePlan {
     /// Groups to copy forward, best first.
     pub copy: Vec<CopyForward>,
     /// Segments without live records. They are removed from the live set without copying.
     pub dead: Vec<Id>,
-    /// Groups that exceed the budget of this round, best first.
+    /// Groups that exceed the budget of this backup, best first.
     pub postponed: Vec<CopyForward>,
     /// The budget, sealed bytes.
     pub budget_bytes: u64,
@@ -108,17 +108,17 @@ pub fn target_bytes(live_sealed_bytes: u64) -> u64 {
 
 /// Whether a segment of superseded records is still expected to become dead as a whole. `newer` is
 /// the number of later segments of that kind. If the cluster is compacted, that happens within a
-/// round or two. Without compactions, such segments would accumulate without limit.
+/// backup or two. Without compactions, such segments would accumulate without limit.
 pub fn is_short_lived(newer: usize) -> bool {
     newer < JOIN_NEIGHBOURS
 }
 
-/// The number of bytes that one round may upload again.
+/// The number of bytes that one backup may upload again.
 pub(crate) fn budget_bytes(live_sealed_bytes: u64) -> u64 {
     BUDGET_FLOOR_BYTES.max(share(live_sealed_bytes, BUDGET_PERCENT, 100))
 }
 
-/// Plans a round. `segments` have to be sorted by revision, so that neighbours are next to each
+/// Plans a backup. `segments` have to be sorted by revision, so that neighbours are next to each
 /// other.
 pub fn plan(segments: &[SegmentFact]) -> MergePlan {
     let live: u64 =

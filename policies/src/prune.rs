@@ -36,7 +36,7 @@ pub type Id = [u8; 16];
 /// The default grace period.
 pub const GRACE: Duration = Duration::from_secs(72 * 3_600);
 /// Seeds younger than this are kept, since a writer may have sealed data with them and not
-/// committed yet. A round takes six hours at most, so none loses its seed in the middle.
+/// committed yet. A backup takes six hours at most, so none loses its seed in the middle.
 pub const KEPT_SEEDS_MS: i64 = 7 * 86_400_000;
 
 /// Kinds of objects, in the order in which they are swept.

@@ -35,7 +35,7 @@ use std::time::Duration;
 
 /// Column in which the values begin.
 const INDENT: usize = 16;
-const ROUND_ADVICE: &str = "An alarm ends with the next backup that does not find its cause. To \
+const BACKUP_ADVICE: &str = "An alarm ends with the next backup that does not find its cause. To \
                             take one, run `holdfast backup` on that node.";
 
 /// Arguments of `holdfast status`.
@@ -407,8 +407,8 @@ fn summary(out: &mut Screen, findings: &Findings, verdict: &Verdict, now: i64) {
         };
         out.paragraph(2, &format!("- {problem}{since}"));
     }
-    if verdict.failures().any(|found| Check::OF_ROUND.contains(&found.check)) {
-        out.paragraph(0, ROUND_ADVICE);
+    if verdict.failures().any(|found| Check::OF_BACKUP.contains(&found.check)) {
+        out.paragraph(0, BACKUP_ADVICE);
     }
     if !needs.is_empty() && (count > 0 || verdict.recoverable != health::Outcome::Passed) {
         out.paragraph(0, "etcd needs care:");

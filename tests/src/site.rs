@@ -180,7 +180,7 @@ impl Site {
         self.succeed(&["vault", "init", &self.url, "--keys", &keys]).await.out
     }
 
-    /// Runs one backup round of the agent.
+    /// Runs one backup of the agent.
     ///
     /// # Panics
     /// The command fails.
@@ -188,7 +188,7 @@ impl Site {
         self.succeed(&["agent", "--once", "--config", &text(&self.path("agent.yaml"))]).await
     }
 
-    /// Runs one backup round whose snapshot falls short by a caveat with these words.
+    /// Runs one backup whose snapshot falls short by a caveat with these words.
     ///
     /// # Panics
     /// The command ends otherwise.

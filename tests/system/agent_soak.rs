@@ -26,7 +26,7 @@ use tokio::time::sleep;
 use writes::{Acknowledged, Writers};
 
 const FAULTS: Faults = Faults { failing: 25, corrupting: 1, late: 10, away: false, once: None };
-/// The time between two faults of agents or etcd. They drift against the rounds.
+/// The time between two faults of agents or etcd. They drift against the backups.
 const STEP: Duration = Duration::from_secs(17);
 
 fn setting(name: &str, default: u64) -> u64 {

@@ -4,12 +4,12 @@
 mod breaks;
 mod proxy;
 mod races;
-mod rounds;
+mod steps;
 
 use holdfast_tests::etcd::{BUNDLED, Etcd};
 use holdfast_tests::seed;
 use proxy::{Proxy, Trouble};
-use rounds::{Round, assert_restores, compact_behind, site_for, write};
+use steps::{LoggedBackup, assert_restores, compact_behind, site_for, write};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_uploads_little_more_than_new_records() {
@@ -17,11 +17,11 @@ async fn a_backup_uploads_little_more_than_new_records() {
     let (client, site) = (etcd.client(), site_for(&etcd).await);
     seed::records(&client).await.unwrap();
     write(&client, 4_000, 1..2).await;
-    let first = Round::of(&site.back_up().await);
+    let first = LoggedBackup::of(&site.back_up().await);
     assert!(first.hash_equal && first.alarms == 0, "{first:?}");
     let new_bytes = write(&client, 500, 2..22).await;
     compact_behind(&client, 10).await;
-    let second = Round::of(&site.back_up().await);
+    let second = LoggedBackup::of(&site.back_up().await);
     assert!(second.hash_equal && second.alarms == 0, "{second:?}");
     // The margin is for revisions, versions and lengths, removed records, and the small buckets.
     let limit = new_bytes + 500 * 100 + 64 * 1024;
@@ -36,9 +36,9 @@ async fn unfinished_compaction_does_not_affect_a_backup() {
     // The flags make the compaction pause, so the second half does not begin.
     etcd.boot().await;
     let (client, site) = (etcd.client(), site_for(&etcd).await);
-    let first = Round::of(&site.back_up().await);
+    let first = LoggedBackup::of(&site.back_up().await);
     write(&client, 5, 1..2).await;
-    let second = Round::of(&site.back_up().await);
+    let second = LoggedBackup::of(&site.back_up().await);
     assert!(second.alarms == 0, "{first:?} {second:?}");
     assert_eq!(second.records, first.records + 5, "only the new records are added");
     assert_restores(&site, &etcd, "half-compacted").await;
@@ -63,7 +63,7 @@ async fn damaged_or_cut_streams_are_never_stored() {
         assert!(output.contains("stream"), "{trouble:?}: {output}");
         proxy.cause(Trouble::None);
         assert_eq!(site.snapshots().await.len(), before, "{trouble:?}: no snapshot is saved");
-        let next = Round::of(&site.back_up().await);
+        let next = LoggedBackup::of(&site.back_up().await);
         assert!(next.hash_equal && next.alarms == 0, "{trouble:?}: {next:?}");
     }
     assert_restores(&site, &etcd, "after-troubles").await;
@@ -91,11 +91,11 @@ async fn a_replaced_history_begins_a_timeline() {
     let agent = site.path("agent.yaml").display().to_string();
     let output = site.run(&["agent", "--once", "--config", &agent]).await;
     assert!(output.err.contains("beginning a new timeline"), "{}", output.err);
-    let rolled_back = Round::of(&output);
+    let rolled_back = LoggedBackup::of(&output);
     assert!(rolled_back.alarms == 1, "a new timeline: {rolled_back:?}");
     // Then other writes take it past the vault's revision.
     write(&etcd.client(), 80, 5..7).await;
-    let parted = Round::of(&site.back_up().await);
+    let parted = LoggedBackup::of(&site.back_up().await);
     assert!(parted.alarms == 0 && parted.hash_equal, "{parted:?}");
     assert_restores(&site, &etcd, "parted").await;
 }

@@ -189,7 +189,7 @@ async fn member_with_two_urls_has_one_vote() {
 
 /// The damaged member still returns a normal status.
 #[tokio::test]
-async fn member_with_a_damaged_page_is_skipped_in_the_same_round() {
+async fn member_with_a_damaged_page_is_skipped_in_the_same_backup() {
     let cluster = Cluster::start(Options::new(any_etcd()), 3).await;
     contents::put(&cluster.client(), one("/registry/pods/a", VALUE), 1).await.unwrap();
     contents::put(&cluster.client(), (0..200).map(|at| object(33, at, 1)), 4).await.unwrap();

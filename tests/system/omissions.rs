@@ -9,11 +9,11 @@ use holdfast_tests::site::{Login, Site};
 use std::process::Command;
 use std::sync::Arc;
 
-/// Runs a round, and checks whether it and `status` say `words`. If so, the round falls short
+/// Runs a backup, and checks whether it and `status` say `words`. If so, the backup falls short
 /// with the warning `short`.
 async fn assert_reported(site: &Site, (words, short): (&str, &str), expected: bool) {
-    let round = if expected { site.back_up_short(short).await } else { site.back_up().await };
-    let said = messages(&round) + &round.out;
+    let backup = if expected { site.back_up_short(short).await } else { site.back_up().await };
+    let said = messages(&backup) + &backup.out;
     assert_eq!(said.contains(words), expected, "{said}");
     let status = json(site, "status").await;
     assert_eq!(status["problems"].to_string().contains(words), expected, "{status:#}");
@@ -103,7 +103,7 @@ async fn revisions_that_a_database_has_lost_are_an_alarm_and_fail_a_drill() {
     etcd.boot().await;
     reconfigure(&site, "etcd:\n", "etcd:\n  wholeReading: 0s\n");
     assert_reported(&site, (LOST, "has lost records"), true).await;
-    // A round that is due to read only changes does not end the alarm.
+    // A backup that is due to read only changes does not end the alarm.
     reconfigure(&site, "  wholeReading: 0s\n", "");
     assert_reported(&site, (LOST, "has lost records"), true).await;
     assert_eq!(json(&site, "drill --no-record").await["failure"]["level"], "L3");

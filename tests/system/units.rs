@@ -206,7 +206,7 @@ fn agent_unit_matches_the_example_configuration() {
     let grace = config.shutdown_grace;
     assert!(
         seconds("TimeoutStopSec") > grace,
-        "systemd must not kill a round during the grace period"
+        "systemd must not kill a backup during the grace period"
     );
     assert!(
         seconds("WatchdogSec") >= Duration::from_secs(30),

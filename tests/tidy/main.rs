@@ -135,6 +135,37 @@ fn the_code_has_the_words_of_the_manual() {
         ["lineage", "relief", "keyservice"].iter().any(|word| code.contains(word))
     });
     none("the words are timeline, fallback chain and KMS", &found);
+
+    // `rounds` is a field of the configuration.
+    let crates = ["", "agent", "fleet", "policies", "vault"];
+    let found = lines_that(&sources(), |source, line| {
+        let allowed = [".round()", "round_trip", ".rounds", "rounds: Crontab", "rounds: defaults"];
+        let words = words_of(&allowed.iter().fold(code_of(line), |code, it| code.replace(it, "")));
+        (words.contains(" round ") || words.contains(" rounds "))
+            && crates.contains(&source.krate.as_str())
+            && !source.is_test
+            && source.product().contains(line)
+    });
+    none("the word is backup", &found);
+}
+
+/// A line without its strings and its comment.
+fn code_of(line: &str) -> String {
+    let code = String::from_iter(line.split('"').step_by(2));
+    code.split("//").next().unwrap_or_default().to_owned()
+}
+
+/// The words of all identifiers, in lower case and each between spaces.
+fn words_of(code: &str) -> String {
+    let (mut words, mut before) = (String::from(" "), ' ');
+    for character in code.chars() {
+        if character.is_uppercase() && before.is_lowercase() {
+            words.push(' ');
+        }
+        words.push(if character.is_alphabetic() { character.to_ascii_lowercase() } else { ' ' });
+        before = character;
+    }
+    words + " "
 }
 
 #[test]

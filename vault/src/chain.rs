@@ -29,7 +29,7 @@ pub(crate) use gap::Bridge;
 pub use gap::Gap;
 pub use load::newest_listed;
 pub use names::Names;
-pub use rules::Round;
+pub use rules::Operation;
 pub use state::{Digest, State};
 pub use witness::Witness;
 
@@ -108,12 +108,12 @@ pub enum ChainError {
         /// The number of the remembered commit.
         number: u64,
     },
-    /// The round is older than 6 hours and must not commit any more.
+    /// The operation is older than 6 hours and must not commit any more.
     #[error(
         "the backup took longer than 6 hours and was ended without a commit; the next one starts \
          from the beginning"
     )]
-    RoundTooOld,
+    OperationTooOld,
     /// Other writers committed first, several times in a row.
     #[error(
         "other writers committed first {times} times in a row, so nothing was written. Run it \

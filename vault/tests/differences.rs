@@ -270,7 +270,7 @@ async fn differences_are_not_used_again_after_another_writer_commits() {
 }
 
 #[tokio::test]
-async fn a_lost_segment_makes_the_round_read_everything() {
+async fn a_lost_segment_makes_the_backup_read_everything() {
     let (mut vault, store) = vault(6).await;
     let mut etcd = Etcd::filled(200, 100);
     let first = take(&mut vault, etcd.source()).await.unwrap();

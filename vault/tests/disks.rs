@@ -61,7 +61,7 @@ impl SmallDisk {
 }
 
 /// Writes new records, which are not compressed, and takes a snapshot.
-async fn round(vault: &mut Vault, etcd: &mut Etcd) -> u64 {
+async fn back_up(vault: &mut Vault, etcd: &mut Etcd) -> u64 {
     for key in 0..40 {
         etcd.put(&format!("/registry/secrets/k{key}"), 4_000);
     }
@@ -77,7 +77,7 @@ async fn a_prune_on_a_full_disk_frees_space() {
     let mut vault = Vault::init(disk.store(), options(1)).await.unwrap();
     let mut etcd = Etcd::new();
     for _ in 0..4 {
-        round(&mut vault, &mut etcd).await;
+        back_up(&mut vault, &mut etcd).await;
     }
     // No object is condemned long enough yet. The error says what to do.
     let waits = prune_all_but_newest(Duration::from_secs(3_600));
@@ -94,7 +94,7 @@ async fn a_prune_on_a_full_disk_frees_space() {
     let report = vault.prune(&prune_all_but_newest(Duration::ZERO)).await.unwrap();
     let freed = disk.free();
     assert!(report.swept > 0 && freed > 200_000, "{freed} bytes are free: {report:?}");
-    let number = round(&mut vault, &mut etcd).await;
+    let number = back_up(&mut vault, &mut etcd).await;
     assert_eq!(read_inline(&mut vault, number).await.unwrap().0, etcd.plain());
 }
 
@@ -104,8 +104,8 @@ async fn a_vault_on_a_read_only_disk_can_be_read_and_checked() {
     let Some(disk) = SmallDisk::new(16) else { return };
     let mut vault = Vault::init(disk.store(), options(1)).await.unwrap();
     let mut etcd = Etcd::new();
-    round(&mut vault, &mut etcd).await;
-    let newest = round(&mut vault, &mut etcd).await;
+    back_up(&mut vault, &mut etcd).await;
+    let newest = back_up(&mut vault, &mut etcd).await;
     disk.mount_read_only();
 
     let mut vault = Vault::open(disk.store(), options(2)).await.unwrap();

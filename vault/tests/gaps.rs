@@ -22,7 +22,7 @@ fn short_chain(seed: u64) -> VaultOptions {
     VaultOptions { limits, ..options(seed) }
 }
 
-async fn round(vault: &mut Vault, etcd: &mut Etcd) -> Result<(), SnapshotError> {
+async fn back_up(vault: &mut Vault, etcd: &mut Etcd) -> Result<(), SnapshotError> {
     etcd.put("k", 100);
     vault.snapshot(etcd.source(), &small()).await.map(|_| ())
 }
@@ -47,7 +47,7 @@ async fn snapshots_restore_after_any_object_of_the_chain_is_lost() {
     let mut vault = Vault::init(over(sound.clone()), short_chain(1)).await.unwrap();
     let mut etcd = Etcd::new();
     for _ in 0..10 {
-        round(&mut vault, &mut etcd).await.unwrap();
+        back_up(&mut vault, &mut etcd).await.unwrap();
     }
     let all = vault.chain().catalogue().numbers();
     let parts = ["/commit/", "/ledger/", "/page/"];
@@ -73,7 +73,7 @@ async fn snapshots_restore_after_any_object_of_the_chain_is_lost() {
             put(&inner, name, old).await;
             let mut healed = Vault::open(over(inner.clone()), short_chain(5)).await.unwrap();
             assert!(healed.chain().gaps().is_empty(), "{name}");
-            round(&mut healed, &mut etcd).await.unwrap();
+            back_up(&mut healed, &mut etcd).await.unwrap();
         }
     }
     assert!(gaps > 10, "only {gaps} of {} objects leave a gap", chain.len());
@@ -83,14 +83,14 @@ async fn snapshots_restore_after_any_object_of_the_chain_is_lost() {
 /// need.
 #[tokio::test]
 async fn snapshots_of_a_short_chain_restore_after_commits_are_lost() {
-    for rounds in 1..=5 {
+    for backups in 1..=5 {
         let sound = memory();
         let mut vault = Vault::init(over(sound.clone()), options(1)).await.unwrap();
         let mut etcd = Etcd::new();
-        for _ in 0..rounds {
-            round(&mut vault, &mut etcd).await.unwrap();
+        for _ in 0..backups {
+            back_up(&mut vault, &mut etcd).await.unwrap();
         }
-        if rounds % 2 == 0 {
+        if backups % 2 == 0 {
             // A prune writes the hint.
             vault.prune(&PruneOptions::new(RetentionPolicy::default())).await.unwrap();
         }
@@ -107,7 +107,7 @@ async fn snapshots_of_a_short_chain_restore_after_commits_are_lost() {
                             None => delete(&inner, name).await,
                         }
                     }
-                    let what = format!("{rounds} rounds, {first}, {second}, {damaged:?}");
+                    let what = format!("{backups} backups, {first}, {second}, {damaged:?}");
                     let opened = Vault::open(over(inner), options(2)).await;
                     let mut opened = opened.unwrap_or_else(|error| panic!("{what}: {error}"));
                     assert!(!opened.chain().gaps().is_empty(), "{what}");
@@ -115,7 +115,7 @@ async fn snapshots_of_a_short_chain_restore_after_commits_are_lost() {
                     for number in &all {
                         read_inline(&mut opened, *number).await.unwrap();
                     }
-                    let refused = round(&mut opened, &mut Etcd::new()).await.unwrap_err();
+                    let refused = back_up(&mut opened, &mut Etcd::new()).await.unwrap_err();
                     assert!(refused.to_string().contains("--add-cluster"), "{what}: {refused}");
                 }
             }
@@ -144,7 +144,7 @@ async fn check_damaged(inner: &Inner, name: &str, all: &BTreeSet<u64>, newest: &
     assert!(about == [name] || (condemned && !gap && about.is_empty()), "{name}: {about:?}");
     if gap {
         let before = names_without_hint(inner).await;
-        let refused = round(&mut vault, &mut Etcd::new()).await.unwrap_err();
+        let refused = back_up(&mut vault, &mut Etcd::new()).await.unwrap_err();
         let incomplete = |error: &ChainError| match error {
             ChainError::Incomplete { name: lost, .. } => lost == name,
             _ => false,
@@ -169,7 +169,7 @@ async fn a_chain_opens_whole_if_a_damaged_object_is_repaired_while_it_is_read() 
     let mut vault = Vault::init(over(store.clone()), short_chain(1)).await.unwrap();
     let mut etcd = Etcd::new();
     for _ in 0..10 {
-        round(&mut vault, &mut etcd).await.unwrap();
+        back_up(&mut vault, &mut etcd).await.unwrap();
     }
     let before = store.calls();
     Chain::open(vault.access().clone()).await.unwrap();

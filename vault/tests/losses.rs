@@ -120,7 +120,7 @@ async fn backups_go_on_after_a_segment_is_lost() {
             assert_eq!(records, etcd.plain());
             assert!(verified.digest_compared);
             assert!(read_inline(&mut fresh, first.number).await.is_err());
-            // The next round finds nothing to repair.
+            // The next backup finds nothing to repair.
             etcd.put("k4", 300);
             let third = small_snapshot(&mut fresh, &etcd).await;
             assert!(third.findings.is_empty() && third.counts.common > 40, "{third:?}");
@@ -197,8 +197,8 @@ async fn a_lost_bucket_is_stored_again() {
     assert_eq!(reader.bucket(lease).await.unwrap().len(), 3000);
 }
 
-/// A damaged frame is carried into every later snapshot until a check finds it. Then the next round
-/// stores its records again.
+/// A damaged frame is carried into every later snapshot until a check finds it. Then the next
+/// backup stores its records again.
 #[tokio::test]
 async fn records_of_a_segment_known_to_be_damaged_are_stored_again() {
     let inner = memory();

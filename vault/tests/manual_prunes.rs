@@ -13,7 +13,7 @@ use object_store::memory::InMemory;
 use std::sync::Arc;
 use std::time::Duration;
 
-async fn round(vault: &mut Vault, etcd: &mut Etcd) -> Summary {
+async fn back_up(vault: &mut Vault, etcd: &mut Etcd) -> Summary {
     etcd.put("k", 100);
     small_snapshot(vault, etcd).await
 }
@@ -32,16 +32,16 @@ async fn the_agents_policy_is_kept_until_an_agent_stores_another() {
     let inner = memory();
     let mut etcd = Etcd::new();
     let mut by_hand = Vault::init(over(inner.clone()), options(1)).await.unwrap();
-    round(&mut by_hand, &mut etcd).await;
+    back_up(&mut by_hand, &mut etcd).await;
     assert_eq!(by_hand.agent_policy(), None, "no agent has written yet");
     for daily in [30, 9] {
         let agent =
             VaultOptions { agent_policy: Some(keeping(daily)), ..options(100 + u64::from(daily)) };
         let mut agent = Vault::open(over(inner.clone()), agent).await.unwrap();
-        round(&mut agent, &mut etcd).await;
+        back_up(&mut agent, &mut etcd).await;
         // Commits of other writers copy the policy.
         by_hand.refresh().await.unwrap();
-        let number = round(&mut by_hand, &mut etcd).await.number;
+        let number = back_up(&mut by_hand, &mut etcd).await.number;
         by_hand.pin(number, "to see", 0).await.unwrap();
         let seen = Vault::open(over(inner.clone()), options(3)).await.unwrap();
         assert_eq!(seen.agent_policy(), Some(keeping(daily)));
@@ -56,7 +56,7 @@ async fn no_grace_deletes_at_once_although_the_stores_clock_has_whole_seconds() 
         let options = options_with(1, ManualClock::new(second_ms + 870));
         let (mut vault, mut etcd) = (Vault::init(over(inner), options).await.unwrap(), Etcd::new());
         for _ in 0..3 {
-            round(&mut vault, &mut etcd).await;
+            back_up(&mut vault, &mut etcd).await;
         }
         let pruning = crate::support::prune_all_but_newest(Duration::from_millis(grace_ms));
         let condemned = vault.prune(&pruning).await.unwrap().condemned;
@@ -76,7 +76,7 @@ async fn clock_differences_are_reported_and_large_ones_stop_a_prune() {
         let inner = Arc::new(Clocked::new(Arc::new(InMemory::new()), store_clock));
         let clock = ManualClock::new(start_ms + ahead_minutes * 60_000);
         let mut vault = Vault::init(over(inner), options_with(1, clock)).await.unwrap();
-        let summary = round(&mut vault, &mut Etcd::new()).await;
+        let summary = back_up(&mut vault, &mut Etcd::new()).await;
         let agree = summary.clocks.agreement() == Agreement::Agree;
         assert_eq!(!agree, reported, "{ahead_minutes}: {:?}", summary.clocks);
         let pruning = PruneOptions::new(RetentionPolicy::default());

@@ -27,9 +27,9 @@ use settled::settled;
 use std::panic::AssertUnwindSafe;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use world::{OPERATOR, Rounds, World};
+use world::{Backups, OPERATOR, World};
 
-type ScheduleResult = (Vec<u64>, Seen, Rounds);
+type ScheduleResult = (Vec<u64>, Seen, Backups);
 
 /// From this seed on, two more processes record the log and pack it.
 const WITH_PACKS: u64 = 1 << 32;
@@ -55,8 +55,8 @@ async fn schedule(seed: u64) -> ScheduleResult {
         }
     }
     let (numbers, seen) = settled(&world).await;
-    let rounds = *world.rounds.lock().unwrap();
-    (numbers, seen, rounds)
+    let backups = *world.backups.lock().unwrap();
+    (numbers, seen, backups)
 }
 
 fn run(seed: u64) -> ScheduleResult {
@@ -75,7 +75,7 @@ fn setting(name: &str, default: u64) -> u64 {
 /// Sums over schedules, in the order of `NAMES`.
 type Sums = [u64; 13];
 const NAMES: [&str; 13] = [
-    "rounds",
+    "backups",
     "committed",
     "covered by another",
     "crashed",
@@ -90,8 +90,8 @@ const NAMES: [&str; 13] = [
     "numbers created again",
 ];
 
-fn sums(seen: Seen, rounds: Rounds) -> Sums {
-    let Rounds { tried, committed, covered, crashed, too_old, read } = rounds;
+fn sums(seen: Seen, backups: Backups) -> Sums {
+    let Backups { tried, committed, covered, crashed, too_old, read } = backups;
     let Seen { commits, snapshots, forgotten, objects_swept, orphans_swept, .. } = seen;
     let (deleted, again) = (seen.numbers_deleted, seen.numbers_created_again);
     let first = [tried, committed, covered, crashed, too_old, read];
@@ -114,8 +114,8 @@ fn share(next: &AtomicU64, end: u64, failed: &Mutex<Vec<u64>>) -> Sums {
             return total;
         }
         match std::panic::catch_unwind(AssertUnwindSafe(|| run(seed))) {
-            Ok((_, seen, rounds)) => {
-                let one = sums(seen, rounds);
+            Ok((_, seen, backups)) => {
+                let one = sums(seen, backups);
                 total.iter_mut().zip(one).for_each(|(sum, one)| *sum += one);
             }
             Err(_) => {
@@ -150,7 +150,7 @@ fn random_schedules_of_writers_and_prunes_keep_all_invariants() {
     let mut failed = failed.into_inner().unwrap();
     failed.sort_unstable();
     assert!(failed.is_empty(), "these seeds failed, see the output above: {failed:?}");
-    assert!(total[1] * 4 > total[0], "the faults are so frequent that too few rounds succeed");
+    assert!(total[1] * 4 > total[0], "the faults are so frequent that too few backups succeed");
     if count >= 1000 {
         let missing: Vec<_> = NAMES.iter().zip(total).filter(|(_, sum)| *sum == 0).collect();
         assert!(missing.is_empty(), "never happened: {missing:?}");

@@ -30,7 +30,7 @@ impl Scene {
     }
 
     /// Takes snapshots, each after a pause, and gives their numbers.
-    async fn rounds(&mut self, count: usize, pause_ms: i64) -> Vec<u64> {
+    async fn back_up(&mut self, count: usize, pause_ms: i64) -> Vec<u64> {
         let mut numbers = Vec::new();
         for _ in 0..count {
             self.clock.forward(pause_ms);
@@ -40,7 +40,7 @@ impl Scene {
         numbers
     }
 
-    /// The options of a prune that expects hourly rounds.
+    /// The options of a prune that expects hourly backups.
     async fn wary(&mut self, policy: RetentionPolicy) -> PruneOptions {
         self.vault.refresh().await.unwrap();
         let history = self.vault.history().await.unwrap();
@@ -63,9 +63,9 @@ impl Scene {
 #[tokio::test]
 async fn repeated_floods_do_not_push_scheduled_snapshots_out() {
     let mut scene = Scene::new().await;
-    let scheduled = scene.rounds(6, HOUR_MS).await;
+    let scheduled = scene.back_up(6, HOUR_MS).await;
     for _ in 0..3 {
-        scene.rounds(7, 1000).await;
+        scene.back_up(7, 1000).await;
         assert!(!scene.keeps(&PruneOptions::new(keep_newest(5)), &scheduled[5..]).await);
         let options = scene.wary(keep_newest(5)).await;
         assert_eq!(scene.vault.prune(&options).await.unwrap().spared, [0; 0]);
@@ -78,11 +78,11 @@ async fn repeated_floods_do_not_push_scheduled_snapshots_out() {
 #[tokio::test]
 async fn a_flood_that_claims_earlier_times_does_not_take_over_the_hours() {
     let mut scene = Scene::new().await;
-    let scheduled = scene.rounds(4, HOUR_MS).await;
+    let scheduled = scene.back_up(4, HOUR_MS).await;
     let clock = ManualClock::new(scene.clock.now_ms() - 100 * HOUR_MS);
     let inner: Inner = Arc::new(Clocked::new(scene.inner.clone(), clock.clone()));
     let vault = Vault::open(over(inner.clone()), options_with(2, clock.clone())).await.unwrap();
-    Scene { inner, clock, vault, etcd: scene.etcd.clone() }.rounds(5, HOUR_MS).await;
+    Scene { inner, clock, vault, etcd: scene.etcd.clone() }.back_up(5, HOUR_MS).await;
 
     let hourly = RetentionPolicy { hourly: 4, ..keep_newest(0) };
     assert!(!scene.keeps(&PruneOptions::new(hourly.clone()), &scheduled[..1]).await);
@@ -93,7 +93,7 @@ async fn a_flood_that_claims_earlier_times_does_not_take_over_the_hours() {
 #[tokio::test]
 async fn objects_that_a_commit_only_calls_deleted_are_no_orphans() {
     let mut scene = Scene::new().await;
-    let numbers = scene.rounds(3, HOUR_MS).await;
+    let numbers = scene.back_up(3, HOUR_MS).await;
     // Without the right to delete, one can prune a copy and upload its commits.
     let copy: Inner = Arc::new(Clocked::new(memory(), scene.clock.clone()));
     scene.vault.copy_to(&over(copy.clone()), CopyMode::Mirror).await.unwrap();
@@ -119,7 +119,7 @@ async fn what_an_honest_agent_forgets_is_not_spared() {
     let policy = RetentionPolicy { hourly: 3, daily: 2, ..keep_newest(2) };
     let mut swept = 0;
     for _ in 0..8 {
-        scene.rounds(5, HOUR_MS).await;
+        scene.back_up(5, HOUR_MS).await;
         scene.vault.prune(&PruneOptions::new(policy.clone())).await.unwrap();
         let options = scene.wary(policy.clone()).await;
         let report = scene.vault.prune(&options).await.unwrap();
@@ -132,14 +132,14 @@ async fn what_an_honest_agent_forgets_is_not_spared() {
 #[tokio::test]
 async fn log_objects_that_expired_under_a_shortened_window_stay_for_the_longer_one() {
     let mut scene = Scene::new().await;
-    scene.rounds(1, HOUR_MS).await;
+    scene.back_up(1, HOUR_MS).await;
     // Its window is 240 hours.
     let mut writer = begin(&mut scene.vault, 1).await.unwrap();
     for revision in 2..=5 {
-        scene.rounds(1, HOUR_MS).await;
+        scene.back_up(1, HOUR_MS).await;
         append(&scene.vault, &mut writer, &scene.etcd, revision).await.unwrap();
     }
-    scene.rounds(2, HOUR_MS).await;
+    scene.back_up(2, HOUR_MS).await;
     let weak = PruneOptions { log_window_ms: Some(1), ..PruneOptions::new(keep_newest(9)) };
     let expired = scene.vault.prune(&weak).await.unwrap().expired;
     assert!(expired >= 3);

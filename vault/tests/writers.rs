@@ -85,7 +85,7 @@ impl Source for Hooked {
 
 /// While one agent takes a snapshot, another begins a new timeline with exactly the same objects.
 #[tokio::test]
-async fn a_round_is_not_committed_to_a_timeline_begun_meanwhile() {
+async fn a_backup_is_not_committed_to_a_timeline_begun_meanwhile() {
     let inner = memory();
     let mut vault = Vault::init(over(inner.clone()), options(1)).await.unwrap();
     let etcd = Etcd::filled(10, 300);
@@ -102,7 +102,7 @@ async fn a_round_is_not_committed_to_a_timeline_begun_meanwhile() {
     });
     let source = Box::new(Hooked(idle.source(), Some(begin)));
     let outcome = vault.snapshot(source, &small()).await.unwrap();
-    // The round belongs to the old timeline, so it commits nothing.
+    // The backup belongs to the old timeline, so it commits nothing.
     let snapshots = vault.snapshots();
     let (ours, theirs) = (&snapshots[0], snapshots.last().unwrap());
     assert_eq!(snapshots.len(), 2, "{outcome:?}");

@@ -30,9 +30,9 @@ fn the_smallest_file_gets_the_defaults() {
     assert_eq!(config.vault.sensitive_prefixes, ["/registry/secrets/"]);
     assert_eq!(config.agent_policy().retention, RetentionPolicy::default());
     assert_eq!(config.prune.grace, Duration::from_secs(72 * 3600));
-    assert_eq!(config.rounds().line(), "@hourly");
+    assert_eq!(config.backup_schedule().line(), "@hourly");
     assert!(config.drill.is_some() && config.revision_log.is_some() && config.listen.is_none());
-    assert!(config.rounds().jitter() < Duration::from_secs(600));
+    assert!(config.backup_schedule().jitter() < Duration::from_secs(600));
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn a_server_binary_without_a_slash_is_looked_up_in_path() {
 fn clusters_and_machines_start_their_backups_at_different_times() {
     let other = SMALL.replace("127.0.0.1", "127.0.0.2");
     let jitter = |text: &str, machine: &str| {
-        Config { machine: machine.to_owned(), ..parse(text).unwrap() }.rounds().jitter()
+        Config { machine: machine.to_owned(), ..parse(text).unwrap() }.backup_schedule().jitter()
     };
     assert_ne!(jitter(SMALL, "cp-1"), jitter(&other, "cp-1"));
     // Agents on several control planes all ask 127.0.0.1. Without the machine's name they would

@@ -131,7 +131,7 @@ pub struct Backoff {
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// When to take snapshots.
-    pub rounds: Schedule,
+    pub backups: Schedule,
     /// When to run drills; `None`: never.
     pub drills: Option<Schedule>,
     /// Whether a prune follows each completed backup.
@@ -185,7 +185,7 @@ impl Settings {
         let signed = |duration| SignedDuration::try_from(duration).unwrap_or(SignedDuration::MAX);
         let schedule = &config.schedule;
         Settings {
-            rounds: config.rounds(),
+            backups: config.backup_schedule(),
             drills: config.drill.as_ref().map(|drill| drill.schedule.schedule(&schedule.time_zone)),
             prune: config.prune.enabled,
             backoff: Backoff {
@@ -398,7 +398,7 @@ impl Cycle {
             let at = Retry { since: last, pause }.at(now);
             return if at <= now { Ok(Cause::Retry { failures }) } else { Err(Some(at)) };
         }
-        due(&self.settings.rounds, self.history.last_backup, now)
+        due(&self.settings.backups, self.history.last_backup, now)
     }
 
     /// When the next attempt to add wraps is due, at the earliest `now`.

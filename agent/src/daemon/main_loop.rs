@@ -161,7 +161,7 @@ impl Daemon {
         AgentPages {
             metrics: self.context.metrics.clone(),
             shared: self.context.shared.clone(),
-            rounds: self.context.rounds(),
+            backups: self.context.backup_schedule(),
             last_run_ms: self.last_run_ms.clone(),
         }
     }
@@ -565,7 +565,7 @@ fn start(env: &Env, job: Job, mut worker: Worker) -> Running {
 pub struct AgentPages {
     metrics: Metrics,
     shared: Arc<Shared>,
-    rounds: Schedule,
+    backups: Schedule,
     last_run_ms: Arc<AtomicI64>,
 }
 
@@ -576,21 +576,21 @@ impl Pages for AgentPages {
         let waiting = Timestamp::from_millisecond(current.state.waiting_since_ms);
         let waiting = waiting.ok().filter(|since| *since > Timestamp::UNIX_EPOCH);
         let has_failed = current.state.failures > 0;
-        self.metrics.show(&current, &self.rounds, now);
+        self.metrics.show(&current, &self.backups, now);
         if let Some(witness) = &current.state.witness {
             self.metrics.show_cluster(&witness.cluster, &current.state.cluster_name);
         }
         let examined_ms = current.care.as_ref().map_or(0, |report| report.time_ms);
         self.metrics.care.show(&current.care_findings().unwrap_or_default(), examined_ms);
         drop(current);
-        if has_failed || waiting.is_some_and(|since| is_overdue(since, &self.rounds, now)) {
+        if has_failed || waiting.is_some_and(|since| is_overdue(since, &self.backups, now)) {
             self.metrics.show_no_backup_yet();
         }
         self.metrics.page(now.as_millisecond()).map_err(|error| error.to_string())
     }
 
     fn health(&self) -> (bool, String) {
-        let report = self.shared.lock().health().evaluate(&self.rounds, self.shared.clock.now());
+        let report = self.shared.lock().health().evaluate(&self.backups, self.shared.clock.now());
         (report.ok, report.page())
     }
 

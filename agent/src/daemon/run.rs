@@ -426,7 +426,7 @@ async fn tend_stores(context: &Context, worker: &Worker, has_time: bool) -> Vec<
         super::care::examine_once(context).await;
     }
     let current = context.shared.lock();
-    let verdict = current.health().verdict(&context.rounds(), context.env.clock.now());
+    let verdict = current.health().verdict(&context.backup_schedule(), context.env.clock.now());
     let learned = verdict.problems.iter().filter(|found| current.state.learned.contains(found));
     [files, copies, locks, learned.map(ToString::to_string).collect()].concat()
 }

@@ -184,7 +184,7 @@ impl Log<'_> {
     /// Asks for the scheduled backup that this agent has left to a writer that did not take it.
     fn catch_up(&self, taken_ms: i64) {
         let due = Timestamp::from_millisecond(taken_ms).ok();
-        let due = due.and_then(|taken| self.context.rounds().next_after(taken));
+        let due = due.and_then(|taken| self.context.backup_schedule().next_after(taken));
         let last_backup_ms = self.context.shared.lock().state.last_backup_ms;
         if due.is_some_and(|due| due.as_millisecond() <= last_backup_ms) {
             self.ask_for_backup();

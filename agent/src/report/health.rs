@@ -87,16 +87,16 @@ impl Health<'_> {
     }
 
     /// What this agent has observed itself, except for damage.
-    pub(super) fn observations(&self, rounds: &Schedule, now: Timestamp) -> Vec<Observation> {
+    pub(super) fn observations(&self, backups: &Schedule, now: Timestamp) -> Vec<Observation> {
         let (state, mut all) = (self.state, self.state.observed.clone());
         all.extend(self.own().map(|(_, found)| found));
         let mut add = |check, text: String| {
             all.push(Observation::failed(check, Subject::Agent(state.agent_id), text));
         };
-        if is_overdue(self.last_backup().unwrap_or(self.started), rounds, now) {
+        if is_overdue(self.last_backup().unwrap_or(self.started), backups, now) {
             add(Check::Schedule, self.describe_last_backup(true));
         } else if state.failures > 0 {
-            add(Check::LastRound, self.describe_failures());
+            add(Check::LastBackup, self.describe_failures());
         }
         all.extend(state.drill_failure.iter().map(|failure| failure.observation(state.agent_id)));
         for found in all.iter_mut().filter(|found| found.outcome == Outcome::Failed) {
@@ -110,8 +110,8 @@ impl Health<'_> {
     }
 
     /// The verdict on this agent's own observations and those that it has read from the vault.
-    pub fn verdict(&self, rounds: &Schedule, now: Timestamp) -> Verdict {
-        let mut all = self.observations(rounds, now);
+    pub fn verdict(&self, backups: &Schedule, now: Timestamp) -> Verdict {
+        let mut all = self.observations(backups, now);
         let damaged = |text| {
             Observation::failed(Check::Integrity, Subject::Agent(0), format!("damaged: {text}"))
         };
@@ -130,8 +130,8 @@ impl Health<'_> {
     }
 
     /// Lists the problems and says whether the cluster is protected.
-    pub fn evaluate(&self, rounds: &Schedule, now: Timestamp) -> HealthReport {
-        let verdict = self.verdict(rounds, now);
+    pub fn evaluate(&self, backups: &Schedule, now: Timestamp) -> HealthReport {
+        let verdict = self.verdict(backups, now);
         let problems = Vec::from_iter(verdict.problems.iter().map(|found| self.problem(found)));
         let reason = match problems.first() {
             Some(first) => self.first_line(first),
@@ -139,7 +139,7 @@ impl Health<'_> {
         };
         // The first line already tells of this agent's failed backups.
         let is_shown = |found: &&Observation| {
-            (found.check, found.agent) != (Check::LastRound, self.state.agent_id)
+            (found.check, found.agent) != (Check::LastBackup, self.state.agent_id)
         };
         let warnings = verdict.warnings.iter().chain(&verdict.notes).filter(is_shown);
         let warnings = warnings.map(|found| one_line(&found.to_string())).collect();
@@ -159,8 +159,8 @@ impl Health<'_> {
     }
 
     /// All problems and, behind them, all warnings.
-    pub(crate) fn problems_and_warnings(&self, rounds: &Schedule, now: Timestamp) -> Vec<Problem> {
-        self.verdict(rounds, now).failures().map(|found| self.problem(found)).collect()
+    pub(crate) fn problems_and_warnings(&self, backups: &Schedule, now: Timestamp) -> Vec<Problem> {
+        self.verdict(backups, now).failures().map(|found| self.problem(found)).collect()
     }
 
     fn describe_failures(&self) -> String {
@@ -202,20 +202,20 @@ impl Health<'_> {
 }
 
 /// Whether two scheduled backups and [`BACKUP_ALLOWANCE`] have passed since a moment.
-pub fn is_overdue(since: Timestamp, rounds: &Schedule, now: Timestamp) -> bool {
-    overdue_at(since.min(now), rounds).is_some_and(|moment| now > moment)
+pub fn is_overdue(since: Timestamp, backups: &Schedule, now: Timestamp) -> bool {
+    overdue_at(since.min(now), backups).is_some_and(|moment| now > moment)
 }
 
 /// Whether at most one backup was due since a snapshot.
-pub(crate) fn keeps_schedule(taken_ms: i64, rounds: &Schedule, now: Timestamp) -> bool {
+pub(crate) fn keeps_schedule(taken_ms: i64, backups: &Schedule, now: Timestamp) -> bool {
     let taken = Timestamp::from_millisecond(taken_ms).ok().filter(|taken| *taken <= now);
-    let second = taken.and_then(|taken| rounds.next_after(rounds.next_after(taken)?));
+    let second = taken.and_then(|taken| backups.next_after(backups.next_after(taken)?));
     second.is_some_and(|second| now < second)
 }
 
 /// When two scheduled backups and [`BACKUP_ALLOWANCE`] will have passed.
-pub(crate) fn overdue_at(since: Timestamp, rounds: &Schedule) -> Option<Timestamp> {
-    let second = rounds.next_after(since).and_then(|tick| rounds.next_after(tick))?;
+pub(crate) fn overdue_at(since: Timestamp, backups: &Schedule) -> Option<Timestamp> {
+    let second = backups.next_after(since).and_then(|tick| backups.next_after(tick))?;
     second.checked_add(BACKUP_ALLOWANCE).ok()
 }
 

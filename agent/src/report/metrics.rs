@@ -214,9 +214,9 @@ impl Metrics {
     }
 
     /// Sets the metrics that say whether the cluster is protected.
-    pub fn show(&self, current: &CurrentState, rounds: &Schedule, now: Timestamp) {
+    pub fn show(&self, current: &CurrentState, backups: &Schedule, now: Timestamp) {
         let health = current.health();
-        let verdict = health.verdict(rounds, now);
+        let verdict = health.verdict(backups, now);
         let failing = Vec::from_iter(verdict.problems.iter().map(|found| health.problem(found)));
         self.problems.show(current, &failing);
         self.log.show_recovery_points(&current.recovery_points_ms);
@@ -224,7 +224,7 @@ impl Metrics {
             gauge(verdict.problems.iter().filter(|found| is_counted(found.check)).count() as u64)
         };
         self.alarms.set(count(|check| {
-            Check::OF_ROUND.contains(&check) && check != Check::Schedule
+            Check::OF_BACKUP.contains(&check) && check != Check::Schedule
                 || matches!(check, Check::ControlPlane | Check::Rebuild)
         }));
         self.log.outages.set(count(|check| {
@@ -359,12 +359,12 @@ mod tests {
     #[test]
     fn each_serious_problem_shows_under_its_kind_and_in_a_metric_that_has_an_alert() {
         let rules = include_str!("../../../etc/prometheus/holdfast.rules.yaml");
-        let rounds = Schedule::parse("0 * * * *", &holdfast_policies::zone::Zone::utc()).unwrap();
+        let backups = Schedule::parse("0 * * * *", &holdfast_policies::zone::Zone::utc()).unwrap();
         for kind in Kind::ALL.iter().filter(|kind| kind.is_of_backup() || kind.is_of_duty()) {
             let (metrics, now) = (Metrics::new(), Timestamp::UNIX_EPOCH);
             let mut current = CurrentState::default();
             current.state.problems.set(*kind, "", ["cause".to_owned()]);
-            metrics.show(&current, &rounds, now);
+            metrics.show(&current, &backups, now);
             let page = metrics.page(0).unwrap();
             let own = format!("holdfast_problems{{kind=\"{}\"}} 1", kind.name());
             let counted = page.lines().filter(|line| line.starts_with("holdfast_problems"));

@@ -29,8 +29,8 @@ pub(super) struct StoredProblems {
     alarms: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     alarm_ids: Vec<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    round_warnings: Vec<String>,
+    #[serde(rename = "roundWarnings", skip_serializing_if = "Vec::is_empty")]
+    backup_warnings: Vec<String>,
     #[serde(skip_serializing_if = "String::is_empty")]
     prune_failure: String,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -57,7 +57,7 @@ impl From<StoredProblems> for Problems {
         let kind_of = |id: &String| ALARM_IDS.iter().find(|(_, own)| own == id).map(|it| it.0);
         let kinds = stored.alarm_ids.iter().map(kind_of).chain(std::iter::repeat(None));
         let alarms = kinds.map(|kind| kind.unwrap_or(Kind::Other)).zip(stored.alarms);
-        let warnings = stored.round_warnings.into_iter().map(|text| (Kind::BackupWarning, text));
+        let warnings = stored.backup_warnings.into_iter().map(|text| (Kind::BackupWarning, text));
         let single = [
             (Kind::Prune, stored.prune_failure),
             (Kind::Pack, stored.pack_failure),
@@ -84,7 +84,7 @@ impl From<Problems> for StoredProblems {
         for ((kind, subject), entry) in problems.0 {
             for cause in entry.causes {
                 match kind {
-                    Kind::BackupWarning => stored.round_warnings.push(cause),
+                    Kind::BackupWarning => stored.backup_warnings.push(cause),
                     Kind::Prune => stored.prune_failure = cause,
                     Kind::Pack => stored.pack_failure = cause,
                     Kind::SuspectedLoss => stored.unreported_loss = Some(cause),

@@ -94,11 +94,11 @@ impl Plan {
 }
 
 /// The agent's status, except for the time of writing.
-pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timestamp) -> Status {
+pub fn status(current: &CurrentState, backups: &Schedule, plan: Plan, now: Timestamp) -> Status {
     let (state, health) = (&current.state, current.health());
     let ms = |moment: Option<Timestamp>| moment.map_or(0, Timestamp::as_millisecond);
     let last = state.run_history().last_backup;
-    let overdue = last.filter(|_| plan.is_scheduled).and_then(|last| overdue_at(last, rounds));
+    let overdue = last.filter(|_| plan.is_scheduled).and_then(|last| overdue_at(last, backups));
     let log_epoch = plan.log_end.filter(|_| !plan.has_stopped).map(|((epoch, _), _)| epoch);
     let origin = Origin {
         agent: state.agent_id,
@@ -108,7 +108,7 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
         next_run_ms: ms(plan.backup),
     };
     let mut problems: Vec<proto::Problem> = health
-        .problems_and_warnings(rounds, now)
+        .problems_and_warnings(backups, now)
         .into_iter()
         .map(|problem| {
             let id = problem.id();
@@ -157,12 +157,12 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
 /// The agent's own observations, each with the time for which it counts without a renewal.
 fn observations(
     current: &CurrentState,
-    rounds: &Schedule,
+    backups: &Schedule,
     plan: &Plan,
     now: Timestamp,
 ) -> Vec<proto::Observation> {
     let (is_running, mut all) = (plan.is_scheduled && !plan.has_stopped, Vec::new());
-    let mut own = current.health().observations(rounds, now);
+    let mut own = current.health().observations(backups, now);
     own.extend(current.state.damaged.iter().map(DamagedObject::observation));
     for seen in own {
         let mut add =
@@ -176,8 +176,8 @@ fn observations(
                     add(&seen, millis(plan.renewal * 2 + LEASE_MARGIN));
                 }
                 // Once this agent is gone, the next backup of any other takes the place of its own.
-                if matches!(seen.check, Check::Round | Check::History)
-                    || !is_running && Check::OF_ROUND.contains(&seen.check)
+                if matches!(seen.check, Check::Findings | Check::History)
+                    || !is_running && Check::OF_BACKUP.contains(&seen.check)
                 {
                     add(&Observation { subject: Subject::Cluster, ..seen }, 0);
                 }
@@ -316,7 +316,7 @@ impl Drop for StatusWriter {
 pub(crate) fn pending(
     shared: &Shared,
     access: Arc<Access>,
-    rounds: &Schedule,
+    backups: &Schedule,
     mut plan: Plan,
 ) -> Pending {
     // The status belongs to the cluster whose history the vault holds. If that one has lost its
@@ -324,8 +324,8 @@ pub(crate) fn pending(
     let (current, now) = (shared.lock(), shared.clock.now());
     let is_refused = current.state.refused.is_some()
         || current.state.unrelated.is_some() && current.has_other_writer(now);
-    let mut own = observations(&current, rounds, &plan, now);
-    let mut status = status(&current, rounds, plan.clone(), now);
+    let mut own = observations(&current, backups, &plan, now);
+    let mut status = status(&current, backups, plan.clone(), now);
     if is_refused {
         // Damage and drills are about the vault, whoever has found them.
         own.retain(|seen| {
@@ -490,7 +490,7 @@ mod tests {
 
     #[test]
     fn the_status_has_the_schedule_and_the_age_of_every_problem() {
-        let rounds = Schedule::parse("0 * * * *", &Zone::utc()).unwrap();
+        let backups = Schedule::parse("0 * * * *", &Zone::utc()).unwrap();
         let hour =
             |hour: i64| Timestamp::from_second(1_700_000_000 / 3600 * 3600 + hour * 3600).unwrap();
         let vanished = |snapshot: u64| {
@@ -508,7 +508,7 @@ mod tests {
         state.problems.set(Kind::BackupWarning, "", ["the clocks are apart".into()]);
         let mut current = CurrentState { state, ..CurrentState::default() };
         let ids = |current: &CurrentState| -> Vec<String> {
-            let problems = current.health().problems_and_warnings(&rounds, hour(0));
+            let problems = current.health().problems_and_warnings(&backups, hour(0));
             problems.iter().map(Problem::id).collect()
         };
         let first = ids(&current);
@@ -520,7 +520,7 @@ mod tests {
         let second = ids(&current);
         current.state.note_problems(second.into_iter(), 99);
         let plan = Plan { backup: Some(hour(1)), is_scheduled: true, ..Plan::default() };
-        let written = status(&current, &rounds, plan, hour(0));
+        let written = status(&current, &backups, plan, hour(0));
         assert_eq!(written.next_run_ms, hour(1).as_millisecond());
         assert_eq!(written.overdue_ms, hour(2).as_millisecond() + 600_000);
         assert_eq!((written.next_drill_ms, written.head_number), (0, 7));
@@ -537,6 +537,6 @@ mod tests {
         );
         let backup = written.last_backup.unwrap();
         assert!(backup.completed && backup.snapshot == 6 && backup.outcome.contains("revision 99"));
-        assert_eq!(status(&current, &rounds, Plan::default(), hour(0)).overdue_ms, 0);
+        assert_eq!(status(&current, &backups, Plan::default(), hour(0)).overdue_ms, 0);
     }
 }

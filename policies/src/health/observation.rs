@@ -5,18 +5,19 @@ use serde::de::value::{Error, StrDeserializer};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// What was checked, in the order of the outputs. From `LastRound` on, a failure is a warning.
+/// What was checked, in the order of the outputs. From `LastBackup` on, a failure is a warning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Check {
     /// The store has all that the newest state needs, and the keys open it.
     NewestState,
     /// The stores have recent data, all commits and their locks.
     Stores,
-    /// A round finds nothing wrong in etcd, in the log or with the keys.
-    Round,
+    /// A backup finds nothing wrong in etcd, in the log or with the keys.
+    #[serde(rename = "Round")]
+    Findings,
     /// The cluster continues a state of the vault.
     History,
-    /// An agent's round does not fail in a way that trying again will not mend.
+    /// An agent's backup does not fail in a way that trying again will not mend.
     Backup,
     /// A part of a daemon works.
     Service,
@@ -44,10 +45,11 @@ pub enum Check {
     Server,
     /// An agent's drill does all that is configured: older states, replicas, the API server.
     ScheduledDrill,
-    /// Rounds keep their schedule.
+    /// Backups keep their schedule.
     Schedule,
-    /// The last round was completed.
-    LastRound,
+    /// The last backup was completed.
+    #[serde(rename = "LastRound")]
+    LastBackup,
     /// The last drill passed, whatever state it restored.
     LastDrill,
     /// No stored certificate ends soon, and no needed file is excluded.
@@ -118,15 +120,24 @@ pub struct Observation {
 }
 
 impl Check {
-    /// The checks that each round makes again.
-    pub const OF_ROUND: [Check; 6] = [
-        Check::Round,
+    /// The checks that each backup makes again.
+    pub const OF_BACKUP: [Check; 6] = [
+        Check::Findings,
         Check::History,
         Check::Backup,
         Check::Schedule,
-        Check::LastRound,
+        Check::LastBackup,
         Check::Upkeep,
     ];
+
+    /// Its name in vaults and state files.
+    pub fn name(self) -> String {
+        match self {
+            Check::Findings => "Round".to_owned(),
+            Check::LastBackup => "LastRound".to_owned(),
+            other => format!("{other:?}"),
+        }
+    }
 
     /// The check with this name. One of a later version counts as a part of its agent.
     pub fn named(name: &str) -> Check {

@@ -81,7 +81,7 @@ fn stored_names_keep_their_meaning() {
                  Service Replica Locks Files ControlPlane Integrity Rebuild \
                  Drill Decryption KeyFile ApiServer Server ScheduledDrill Schedule LastRound \
                  LastDrill Certificates Upkeep";
-    names.split(' ').for_each(|name| assert_eq!(format!("{:?}", Check::named(name)), name));
+    names.split(' ').for_each(|name| assert_eq!(Check::named(name).name(), name));
     assert_eq!(judged(&[failed(Check::named("Later"), "later/1".into(), 1)]).problems.len(), 1);
     for text in ["cluster", "snapshot/7", "object/c/1/log/2/3", "agent/9", "name/s3://a/b"] {
         assert_eq!(Subject::from(text).to_string(), text);

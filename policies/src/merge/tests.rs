@@ -216,7 +216,7 @@ fn hourly_small_segments_stay_few_and_cheap_to_join() {
         assert_eq!(live, cluster.uploaded, "hour {hour}: no live bytes are lost");
         assert!(cluster.segments.len() <= 64 + 4 * JOIN_NEIGHBOURS, "{}", cluster.segments.len());
     }
-    // Each join at least doubles the size, so far less than one upload per round is needed.
+    // Each join at least doubles the size, so far less than one upload per backup is needed.
     assert!(cluster.copied < 3 * cluster.uploaded, "{} {}", cluster.copied, cluster.uploaded);
 }
 

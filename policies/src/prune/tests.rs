@@ -1,4 +1,4 @@
-//! Pruning: examples of each rule, and random sequences of rounds on a small vault
+//! Pruning: examples of each rule, and random sequences of backups on a small vault
 //! (`tests/vault.rs`).
 
 mod vault;

@@ -64,7 +64,7 @@ mod tests {
         (1..).zip(minutes).map(fact).collect()
     }
 
-    /// The minutes of the snapshots that `last` keeps with hourly rounds.
+    /// The minutes of the snapshots that `last` keeps with hourly backups.
     fn kept(minutes: &[i64], last: u32) -> Vec<i64> {
         let facts = facts(minutes);
         let policy = RetentionPolicy {

@@ -32,7 +32,7 @@ pub struct RetentionPolicy {
 }
 
 /// How many of the newest snapshots a policy keeps by default, whatever hour they are from. So a
-/// backup from before an accident is not replaced by the backups after it. With hourly rounds,
+/// backup from before an accident is not replaced by the backups after it. If they are hourly,
 /// `hourly` keeps the same 24, so this adds nothing to a vault that only an agent writes to.
 pub const RECENT: u32 = 24;
 

@@ -290,7 +290,7 @@ fn at_revision(
     }))
 }
 
-/// The rounds of two agents may overlap by this much.
+/// The backups of two agents may overlap by this much.
 const CLOCK_TOLERANCE_MS: i64 = 60_000;
 
 fn at_time(

@@ -130,7 +130,7 @@ pub fn of_record(record: &AgentRecord, now_ms: i64) -> Vec<Observation> {
     let has_expired =
         |seen: &Observation| seen.outcome == Outcome::Failed && !seen.stands([], now_ms);
     if *overdue_ms > 0 && (*overdue_ms < now_ms || all.iter().any(has_expired)) {
-        // Other agents repeat its rounds, but may not see its outage.
+        // Other agents repeat its backups, but may not see its outage.
         let outage = all.iter().find(|seen| seen.check == Check::Service && has_expired(seen));
         let last = outage.map(|seen| format!("; its last problem was: {}", seen.text));
         let (since, last) = (text::time(written_ms), last.unwrap_or_default());
@@ -146,7 +146,7 @@ pub fn failures(records: &[AgentRecord], now_ms: i64) -> Vec<Observation> {
     all.iter().filter(stands).cloned().collect()
 }
 
-/// Whether an agent has refused a cluster with this id, and none has completed a round since.
+/// Whether an agent has refused a cluster with this id, and none has completed a backup since.
 pub fn is_refused(records: &[AgentRecord], cluster_id: &str, now_ms: i64) -> bool {
     let mut refusals = failures(records, now_ms);
     refusals.retain(|found| found.check == Check::History && found.subject == Subject::Cluster);
@@ -167,7 +167,7 @@ pub(crate) fn of_problem(problem: &Problem, status: &Status, epoch: u64) -> Obse
             (Check::ScheduledDrill, own, Some(origin.found_ms.saturating_add(DRILL_LEASE_MS)))
         }
         Some("drill") => (Check::Drill, Subject::Cluster, until_ms),
-        _ if is_finding => (Check::Round, Subject::Cluster, None),
+        _ if is_finding => (Check::Findings, Subject::Cluster, None),
         Some("warning" | "rounds") => (Check::Upkeep, own, until_ms),
         _ => (Check::Service, own, until_ms),
     };
@@ -231,8 +231,8 @@ mod tests {
     use holdfast_vault::proto::{self, Origin};
     use holdfast_vault::store::ObjectInfo;
 
-    fn round(time_ms: i64) -> Observation {
-        Observation::passed(Check::Round, Subject::Cluster, Stamp::time(time_ms))
+    fn backup(time_ms: i64) -> Observation {
+        Observation::passed(Check::Findings, Subject::Cluster, Stamp::time(time_ms))
     }
 
     #[test]
@@ -248,15 +248,17 @@ mod tests {
         };
         let (writers, alarm, drill) =
             (read("alarm-1", 0, Some(3)), read("alarm-1", 5, None), read("drill", 5, None));
-        assert!(writers.stands([&round(9)], 100) && !writers.stands([], 101));
+        assert!(writers.stands([&backup(9)], 100) && !writers.stands([], 101));
         assert!(!read("alarm-1", 0, Some(2)).stands([], 9), "its successor has ended it");
-        assert!(alarm.stands([&round(4)], i64::MAX) && !alarm.stands([&round(6)], 9));
-        assert!(drill.stands([&round(6)], DRILL_LEASE_MS) && !drill.stands([], DRILL_LEASE_MS + 6));
+        assert!(alarm.stands([&backup(4)], i64::MAX) && !alarm.stands([&backup(6)], 9));
+        assert!(
+            drill.stands([&backup(6)], DRILL_LEASE_MS) && !drill.stands([], DRILL_LEASE_MS + 6)
+        );
     }
 
     #[test]
     fn leases_and_findings_go_by_the_clock_of_the_store() {
-        let future = Observation { outcome: Outcome::Failed, ..round(i64::MAX) };
+        let future = Observation { outcome: Outcome::Failed, ..backup(i64::MAX) };
         let observations = [0, 10].map(|lease_ms| proto::Observation::of(&future, lease_ms)).into();
         let content = Ok(Status { observations, overdue_ms: i64::MAX, ..Status::default() });
         let object =
@@ -264,7 +266,7 @@ mod tests {
         let record = AgentRecord { agent: 1, object, content };
         assert!(of_record(&record, 15).iter().all(|found| found.outcome == Outcome::Failed));
         let [finding, outage, silence] = of_record(&record, 16).try_into().unwrap();
-        assert!(finding.stands([], 70_000) && !finding.stands([&round(70_000)], 70_000));
+        assert!(finding.stands([], 70_000) && !finding.stands([&backup(70_000)], 70_000));
         assert!(!outage.stands([], 16) && silence.outcome == Outcome::Unknown);
     }
 }

@@ -1,8 +1,8 @@
-//! Backups when the member changes or ends between two rounds or during one.
+//! Backups when the member changes or ends between two of them or during one.
 
 use crate::backups::proxy::{Proxy, Trouble};
-use crate::backups::rounds::{
-    Round, another_agent, assert_restores, compact_behind, one_round, site_for, write,
+use crate::backups::steps::{
+    LoggedBackup, another_agent, assert_restores, compact_behind, one_backup, site_for, write,
 };
 use holdfast_tests::etcd::{BUNDLED, Etcd};
 use holdfast_tests::site::Site;
@@ -36,11 +36,11 @@ async fn server_killed_while_sending_leaves_no_objects() {
     write(&etcd.client(), 1_000, 1..2).await;
     let proxy = Proxy::start(&etcd.endpoint()).await;
     let agent = another_agent(&site, &etcd, "proxied", &proxy.endpoint());
-    assert!(one_round(&site, &agent).await.succeeded);
+    assert!(one_backup(&site, &agent).await.succeeded);
     write(&etcd.client(), 1_000, 2..3).await;
     let before = objects(&site);
     proxy.cause(Trouble::Hold);
-    let (output, ()) = tokio::join!(one_round(&site, &agent), async {
+    let (output, ()) = tokio::join!(one_backup(&site, &agent), async {
         proxy.wait_for_hold().await;
         etcd.kill().await;
         proxy.release();
@@ -48,7 +48,7 @@ async fn server_killed_while_sending_leaves_no_objects() {
     assert!(!output.succeeded && output.err.contains("stream"), "{}", output.err);
     assert_eq!(objects(&site), before, "no object was added");
     etcd.boot().await;
-    let next = Round::of(&one_round(&site, &agent).await);
+    let next = LoggedBackup::of(&one_backup(&site, &agent).await);
     assert!(next.hash_equal && next.alarms == 0, "{next:?}");
     assert_restores(&site, &etcd, "after-a-kill").await;
 }
@@ -59,7 +59,7 @@ async fn defragmentation_causes_no_upload() {
     let etcd = Etcd::start(BUNDLED).await;
     let (client, site) = (etcd.client(), site_for(&etcd).await);
     write(&client, 4_000, 1..2).await;
-    let first = Round::of(&site.back_up().await);
+    let first = LoggedBackup::of(&site.back_up().await);
     assert!(first.hash_equal && first.alarms == 0, "{first:?}");
     // A defragmentation replaces the file. It becomes smaller only if it had free pages.
     let file = |etcd: &Etcd| std::fs::metadata(etcd.database()).unwrap();
@@ -80,13 +80,13 @@ async fn defragmentation_causes_no_upload() {
         assert_ne!(after.ino(), before.ino(), "{name}: the file was replaced");
         let (before, after) = (before.len(), after.len());
         assert!(after < before || compacted.is_none(), "{name}: {before} to {after}");
-        let round = Round::of(&site.back_up().await);
-        println!("{name}: {round:?}, {new_bytes} bytes are new, the file {before} to {after}");
-        assert!(round.hash_equal && round.alarms == 0, "{name}: {round:?}");
+        let backup = LoggedBackup::of(&site.back_up().await);
+        println!("{name}: {backup:?}, {new_bytes} bytes are new, the file {before} to {after}");
+        assert!(backup.hash_equal && backup.alarms == 0, "{name}: {backup:?}");
         // The margin is for revisions, versions and lengths, removed records, and the small
         // buckets.
         let limit = new_bytes + 200 * 60 + 4_400 * 4 + 64 * 1024;
-        assert!(round.uploaded_bytes < limit, "{name}: {round:?}, {new_bytes} bytes are new");
+        assert!(backup.uploaded_bytes < limit, "{name}: {backup:?}, {new_bytes} bytes are new");
         assert_restores(&site, &etcd, name).await;
     }
 }

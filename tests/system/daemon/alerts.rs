@@ -168,7 +168,7 @@ async fn the_heartbeat_is_called_only_while_the_cluster_is_protected() {
 }
 
 #[tokio::test]
-async fn a_single_round_reports_a_replica_that_it_cannot_write() {
+async fn a_single_backup_reports_a_replica_that_it_cannot_write() {
     let ((_etcd, site), pings) = (cluster(5).await, Pings::start());
     site.init().await;
     let url = &pings.url;

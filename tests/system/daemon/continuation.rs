@@ -96,14 +96,14 @@ async fn a_compacted_history_without_the_lost_keys_is_told_apart() {
 }
 
 #[tokio::test]
-async fn a_single_round_of_the_same_history_is_continued() {
+async fn a_single_backup_of_the_same_history_is_continued() {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     let client = etcd.client();
     active(&site).await.stored(write(&client, [put("logged", "", 0)]).await).await;
     write(&client, [delete("logged")]).await;
     site.back_up().await;
-    let revision = write(&client, [put("after the round", "", 0)]).await;
+    let revision = write(&client, [put("after the backup", "", 0)]).await;
     active(&site).await.stored(revision).await;
     State::of(&etcd).await.assert_restored(&site, &[]).await;
     let intervals = &json(&site, "status").await["stores"][0]["restorable"];

@@ -1,4 +1,4 @@
-//! A fault at each call of a round that makes its snapshot from the log.
+//! A fault at each call of a backup that makes its snapshot from the log.
 
 use super::logged::*;
 use super::running::configure;
@@ -18,13 +18,13 @@ async fn nothing_is_lost(fault: Fault) {
         revisions.push(write(&client, [put("key", &call.to_string(), 0)]).await);
         let newest = write(&client, [put("key", "in the snapshot", 0)]).await;
         google.set(Faults { once: Some((call, fault)), ..Faults::default() });
-        let round = site
+        let backup = site
             .run(&["agent", "--once", "--config", site.path("agent.yaml").to_str().unwrap()])
             .await;
         if google.heal().once.is_some() {
             break;
         }
-        if !round.succeeded {
+        if !backup.succeeded {
             site.back_up().await;
         }
         agent.stored(newest).await;

@@ -125,7 +125,7 @@ async fn every_output_shows(fault: Fault, finder: Finder) {
     writer.until(metric, |value| value == bad).await;
     until(&case, || fails() >= 2).await;
     let (beats_before, fails_before) = (beats(), fails());
-    // Neither a round of the writer nor a drill that checks less ends it.
+    // Neither a backup of the writer nor a drill that checks less ends it.
     site.back_up().await;
     let page = site.path("page.html");
     let record = if fault == Fault::Damage { " --no-record" } else { "" };

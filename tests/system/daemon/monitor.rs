@@ -96,7 +96,7 @@ async fn a_replica_gets_an_object_again_that_a_check_has_found_damaged() {
 }
 
 #[tokio::test]
-async fn a_copy_from_a_replica_leaves_the_status_and_the_uploads_of_a_round_alone() {
+async fn a_copy_from_a_replica_leaves_the_status_and_the_uploads_of_a_backup_alone() {
     let (etcd, site, replica) = (Etcd::start(any_etcd()).await, Site::on_disk(), Site::on_disk());
     prepare(&site, &etcd).await;
     site.succeed(&site.on_vault(&["vault", "copy", "--to", replica.url()])).await;

@@ -10,10 +10,10 @@ const DONE: &str = "holdfast_jobs_completed_total{job=\"round\"}";
 const RUNNING: &str = "holdfast_job_running{job=\"round\"}";
 
 #[tokio::test]
-async fn sigterm_abandons_a_slow_round_without_partial_snapshot() {
+async fn sigterm_abandons_a_slow_backup_without_partial_snapshot() {
     let (_etcd, site) = cluster(2_000).await;
     site.init().await;
-    // So slow that the round cannot finish within the grace period.
+    // So slow that the backup cannot finish within the grace period.
     configure(&site, &format!("{QUICK}shutdownGrace: 1s\n"), "  uploadLimit: 64KiB\n");
     let mut agent = Agent::start(&site, &[]);
     let begun = |agent: &Agent<'_>| {
@@ -21,7 +21,7 @@ async fn sigterm_abandons_a_slow_round_without_partial_snapshot() {
             list.next().is_some_and(|entry| entry.unwrap().path().join("seg").exists())
         }) || agent.log().contains("Received the whole stream.")
     };
-    agent.wait("no round began", begun).await;
+    agent.wait("no backup began", begun).await;
     agent.signal("TERM");
     let status = agent.ended().await;
     assert_eq!(status.code(), Some(0), "{status}\n{}", agent.tail());
@@ -36,12 +36,12 @@ async fn sigterm_abandons_a_slow_round_without_partial_snapshot() {
 }
 
 #[tokio::test]
-async fn sigterm_lets_a_round_finish_within_the_grace_period() {
+async fn sigterm_lets_a_backup_finish_within_the_grace_period() {
     let (_etcd, site) = cluster(100).await;
     site.init().await;
     configure(&site, &format!("{QUICK}shutdownGrace: 30s\n"), "");
     let mut agent = Agent::start(&site, &[]);
-    agent.wait("no round began", |agent| agent.log().contains("Starting a job")).await;
+    agent.wait("no backup began", |agent| agent.log().contains("Starting a job")).await;
     agent.signal("TERM");
     let status = agent.ended().await;
     assert_eq!(status.code(), Some(0), "{status}\n{}", agent.tail());
@@ -64,7 +64,7 @@ async fn agent_reports_to_systemd_and_serves_its_pages() {
     let is_next =
         |messages: &[String]| messages.iter().any(|it| it.starts_with("STATUS=next backup at"));
     agent.wait("no watchdog messages", |_| count(&systemd.messages(), "WATCHDOG=1") >= 5).await;
-    agent.wait("no status with the next round", |_| is_next(&systemd.messages())).await;
+    agent.wait("no status with the next backup", |_| is_next(&systemd.messages())).await;
     let messages = systemd.messages();
     assert_eq!(
         (count(&messages, "READY=1"), count(&messages, "STOPPING=1")),
@@ -158,7 +158,7 @@ async fn agent_locks_secrets_and_refuses_a_second_agent() {
     assert!(message.contains(&format!("process {}", agent.id())), "{message}");
     assert!(message.contains("stateDirectory"), "{message}");
     assert_eq!(agent.metric(DONE), Some(1.0), "the first one is still running");
-    // With --once, the running agent makes the round.
+    // With --once, the running agent makes the backup.
     let once = site.succeed(&["agent", "--once", "--config", &config]).await;
     assert!(once.out.starts_with("snapshot "), "{}", once.out);
     assert_eq!(agent.metric(DONE), Some(2.0));

@@ -70,7 +70,7 @@ impl Recorded {
         log
     }
 
-    /// Tells the site's agent that the recorder's epoch is its own. Otherwise each round would
+    /// Tells the site's agent that the recorder's epoch is its own. Otherwise each backup would
     /// first watch for up to a minute whether another cluster writes it.
     fn claim_epoch(&self) {
         let path = self.site.path("state/agent.json");

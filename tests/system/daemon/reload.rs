@@ -185,7 +185,7 @@ async fn the_daemon_takes_renewed_credentials_also_if_the_old_ones_were_exported
         save("revoked-secret");
         eventually(async || {
             let failed = !configured(&site, "agent --once").await.succeeded;
-            failed.then_some(()).ok_or("a round with the revoked key")
+            failed.then_some(()).ok_or("a backup with the revoked key")
         })
         .await;
         save(&s3.secret_key);

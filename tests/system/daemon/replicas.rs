@@ -303,16 +303,16 @@ async fn the_log_waits_while_the_disk_of_the_vault_is_not_mounted() {
 }
 
 #[tokio::test]
-async fn a_single_round_fills_a_new_bucket_but_no_empty_directory() {
+async fn a_single_backup_fills_a_new_bucket_but_no_empty_directory() {
     let (etcd, google, folder) =
         (Etcd::start(any_etcd()).await, Google::start(1).await, Site::on_disk());
     let site = Site::in_store("gs://backups/prod", google.environment());
     prepare(&site, &etcd).await;
     std::fs::create_dir(folder.path("vault")).unwrap();
     configure(&site, "", &format!("  replicas: [gs://backups/copy, {}]\n", folder.url()));
-    let (advice, round) =
+    let (advice, backup) =
         (format!("holdfast vault copy --to {}", folder.url()), site.back_up().await);
-    assert!((round.out + &round.err).contains(&advice));
+    assert!((backup.out + &backup.err).contains(&advice));
     let checked = site
         .run(&[
             "config",

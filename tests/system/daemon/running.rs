@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 /// The timeout for a condition; long for slow machines.
 const DEADLINE: Duration = Duration::from_secs(90);
 
-/// A schedule without further rounds: there is one at the start, and one after each failure. With a
-/// denser schedule, a round could begin in the middle of a test.
+/// A schedule without further backups: there is one at the start, and one after each failure. With
+/// a denser schedule, a backup could begin in the middle of a test.
 pub(crate) const QUICK: &str =
     "schedule:\n  rounds: \"@yearly\"\n  jitter: 0s\n  retryAfter: 1s\n  longestRetry: 1s\n";
 

@@ -17,7 +17,7 @@ const GAP: &str = "the stored revision log is incomplete";
 const NOT_WRITTEN: &str = "its agent does not write it";
 const DRILL: &str = "the last drill failed";
 
-/// Two nodes on which no round is due.
+/// Two nodes on which no backup is due.
 async fn two_nodes() -> (Etcd, Site, Site) {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk().with_short_timings());
     prepare(&site, &etcd).await;
@@ -73,7 +73,7 @@ async fn written_ms(site: &Site) -> i64 {
     status["agent"]["written_ms"].as_i64().unwrap()
 }
 
-async fn assert_outlasts_a_round(site: &Site, text: &str) {
+async fn assert_outlasts_a_backup(site: &Site, text: &str) {
     let before_ms = written_ms(site).await;
     site.back_up().await;
     eventually(async || (written_ms(site).await > before_ms).then_some(()).ok_or("the old one"))
@@ -113,7 +113,7 @@ async fn a_failed_write_of_the_status_is_repeated() {
 }
 
 #[tokio::test]
-async fn an_alarm_outlasts_a_hand_over_until_the_next_round() {
+async fn an_alarm_outlasts_a_hand_over_until_the_next_backup() {
     let (etcd, site, other) = with_gap().await;
     let first = active(&site).await;
     until_status(&site, GAP, true).await;
@@ -140,7 +140,7 @@ async fn a_drill_that_cannot_run_on_a_standby_shows() {
     let mut second = Agent::start(&other, &[]);
     second.logged("Standby").await;
     until_status(&site, "the last drill failed: it could not be done", true).await;
-    assert_outlasts_a_round(&site, DRILL).await;
+    assert_outlasts_a_backup(&site, DRILL).await;
 }
 
 #[tokio::test]
@@ -157,7 +157,7 @@ async fn a_drill_that_fails_in_a_replica_shows_from_a_standby() {
     second.signal("TERM");
     second.ended().await;
 
-    assert_outlasts_a_round(&site, DRILL).await;
+    assert_outlasts_a_backup(&site, DRILL).await;
 
     site.succeed(&site.on_vault(&["vault", "copy", "--to", replica.url()])).await;
     let _second = Agent::start(&other, &[]);
@@ -172,7 +172,7 @@ async fn restarts_of_a_standby_keep_the_outage_of_the_writer() {
     let mut first = active(&site).await;
     first.stored(write(&etcd.client(), [put("logged", "", 0)]).await).await;
     until_status(&site, "cannot copy the vault to", true).await;
-    assert_outlasts_a_round(&site, "cannot copy the vault to").await;
+    assert_outlasts_a_backup(&site, "cannot copy the vault to").await;
 
     let closed = format!("http://127.0.0.1:{}", free_ports().client);
     reconfigure(&other, &etcd.endpoint(), &closed);
@@ -198,7 +198,7 @@ async fn the_writer_puts_back_the_problems_that_a_status_has_lost() {
     break_replica(&site);
     let mut agent = active(&site).await;
     agent.stored(write(&etcd.client(), [put("logged", "", 0)]).await).await;
-    assert_outlasts_a_round(&site, "cannot copy the vault to").await;
+    assert_outlasts_a_backup(&site, "cannot copy the vault to").await;
     // A write that was due anyway can hide the first loss.
     for _ in 0..2 {
         std::fs::copy(site.path("earlier"), site.path("copy")).unwrap();

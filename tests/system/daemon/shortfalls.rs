@@ -64,12 +64,12 @@ async fn a_snapshot_is_not_dated_before_the_member_answered() {
         write(&etcd.client(), [put("key", "before", 0)]).await;
         site.back_up().await;
         write(&etcd.client(), [put("key", "after", 0)]).await;
-        let (rounds, from_log) =
+        let (backups, from_log) =
             (|agent: &Agent<'_>| agent.log().matches("job=round").count(), agent.metric(FROM_LOG));
-        let before = rounds(&agent);
+        let before = backups(&agent);
         signal("STOP", etcd.process());
         let frozen = async {
-            agent.wait("a round begins", |agent| rounds(agent) > before).await;
+            agent.wait("a backup begins", |agent| backups(agent) > before).await;
             let frozen_ms = between_ms().await;
             signal("CONT", etcd.process());
             frozen_ms

@@ -34,7 +34,7 @@ async fn unreachable_store_is_retried_without_asking_etcd() {
     assert_eq!(agent.ended().await.code(), Some(0));
     drop(agent);
 
-    // Later, the store disappears before a round.
+    // Later, the store disappears before a backup.
     let state = site.path("state/agent.json");
     let text = std::fs::read_to_string(&state).unwrap();
     let mut state_json: serde_json::Value = serde_json::from_str(&text).unwrap();

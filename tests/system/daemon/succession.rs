@@ -129,7 +129,7 @@ async fn an_empty_cluster_is_advised_to_restore_and_a_foreign_one_may_take_over(
 }
 
 #[tokio::test]
-async fn an_alarm_outlasts_a_failed_round_and_a_restart() {
+async fn an_alarm_outlasts_a_failed_backup_and_a_restart() {
     let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     etcd.kill().await;
@@ -321,9 +321,9 @@ async fn a_compaction_lets_no_emptied_cluster_pass_an_agent_without_a_state() {
             write(&etcd.client(), [delete("first")]).await;
         }
         contents::compact(&etcd.client(), put_each(&etcd, &["first"]).await).await.unwrap();
-        let round = site.run(&once(&site, &[])).await;
+        let backup = site.run(&once(&site, &[])).await;
         let status = printed(&site, "status -o json").await;
-        assert!(status.contains(words), "{words}: {} {}", status.replace('\n', ""), round.err);
+        assert!(status.contains(words), "{words}: {} {}", status.replace('\n', ""), backup.err);
         assert_eq!(printed(&site, "ls route").await.is_empty(), !is_seen_early && !has_old_key);
         site.succeed(&site.on_vault(&["vault", "prune", "--keep-last", "1"])).await;
         let kept = site.snapshots().await[0]["number"].to_string();

@@ -5,7 +5,7 @@ use super::logged::{put, write};
 use super::running::cluster;
 use holdfast_tests::etcd::Etcd;
 use holdfast_tests::site::{CommandOutput, Site};
-use holdfast_vault::chain::{Chain, Draft, Round};
+use holdfast_vault::chain::{Chain, Draft, Operation};
 use holdfast_vault::keys::{Providers, Sealing, parse_encryption_config};
 use holdfast_vault::log::NewEpoch;
 use holdfast_vault::prune::AgentPolicy;
@@ -37,8 +37,9 @@ pub(super) async fn open(site: &Site, agent_policy: Option<AgentPolicy>) -> Vaul
 }
 
 async fn commit(chain: &mut Chain, draft: Draft) {
-    let (round, before) = (Round::begin(chain.access().clock().boot_ms()), chain.head().number);
-    chain.commit(&draft, round, 0).await.unwrap();
+    let (operation, before) =
+        (Operation::begin(chain.access().clock().boot_ms()), chain.head().number);
+    chain.commit(&draft, operation, 0).await.unwrap();
     assert_eq!(chain.head().number, before + 1);
 }
 

@@ -30,8 +30,8 @@ async fn is_detected(bug: fn(&mut Vec<Event>), alarm: &str) -> Site {
     site.back_up().await;
     agent.logged(alarm).await;
     let log = agent.log();
-    let first_round = log.lines().find(|line| line.contains("Round complete")).unwrap();
-    assert!(first_round.contains("whole=true"), "{first_round}");
+    let first_backup = log.lines().find(|line| line.contains("Round complete")).unwrap();
+    assert!(first_backup.contains("whole=true"), "{first_backup}");
     State::of(&etcd).await.assert_restored(&site, &["--snapshot", "latest"]).await;
     drop(agent);
     site

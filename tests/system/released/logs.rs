@@ -94,7 +94,7 @@ async fn is_continued(name: &str) {
     configure(&site, &format!("{QUICK}{more}"), "");
     let (snapshots, client) = (site.snapshots().await.len(), etcd.client());
     let mut agent = active(&site).await;
-    // The first round reads the whole database, because the last one that did is long ago.
+    // The first backup reads the whole database, because the last one that did is long ago.
     site.back_up().await;
     let from_log = agent.metric(FROM_LOG).unwrap();
     write(&client, [delete("/registry/configmaps/shop/first"), put("today", "1", 0)]).await;

@@ -158,7 +158,7 @@ pub(crate) fn samples(page: &str) -> Vec<Sample> {
         }
         let (name, rest) = line.split_at(line.find(['{', ' '])?);
         let labels = rest.strip_prefix('{').and_then(|rest| rest.split('}').next())?;
-        // The label `step` depends on the kind of the round, so it is not compared.
+        // The label `step` depends on the kind of the backup, so it is not compared.
         let label = |label: &str| match label.split_once('=') {
             Some((name @ ("job" | "kind"), value)) => format!("{name}={value}"),
             Some((name, _)) => name.to_owned(),

@@ -2,7 +2,7 @@
 //! succeeded.
 
 use super::load::remember;
-use super::rules::{self, Found, Next, Round};
+use super::rules::{self, Found, Next, Operation};
 use super::state::object_id;
 use super::{Catalogue, Chain, ChainError, Draft};
 use crate::chain::access::sha256;
@@ -32,7 +32,7 @@ impl Chain {
     /// unknown.
     ///
     /// # Errors
-    /// `RoundTooOld`, `Unknown` (the store stopped answering), `Store`, and damage found while
+    /// `OperationTooOld`, `Unknown` (the store stopped answering), `Store`, and damage found while
     /// reading the chain again.
     ///
     /// # Panics
@@ -42,12 +42,12 @@ impl Chain {
     pub async fn commit(
         &mut self,
         draft: &Draft,
-        round: Round,
+        operation: Operation,
         store_ms: i64,
     ) -> Result<CommitOutcome, ChainError> {
         let access = self.access.clone();
-        if !round.may_attempt(access.clock().boot_ms()) {
-            return Err(ChainError::RoundTooOld);
+        if !operation.may_attempt(access.clock().boot_ms()) {
+            return Err(ChainError::OperationTooOld);
         }
         self.check_writable()?;
         let mut draft = draft.clone();
@@ -66,14 +66,14 @@ impl Chain {
         }
         let bytes = access.seal_commit(&commit)?;
         let name = access.names().commit(commit.era, commit.number);
-        match self.attempt(&name, &bytes, commit.number, round).await? {
+        match self.attempt(&name, &bytes, commit.number, operation).await? {
             Next::Won => self.won(commit, catalogue, &bytes),
             Next::Confirm => self.confirm(commit, catalogue, &bytes).await,
             Next::Lost => {
                 self.refresh().await?;
                 Ok(CommitOutcome::Lost)
             }
-            Next::TooOld | Next::Retry => Err(ChainError::RoundTooOld),
+            Next::TooOld | Next::Retry => Err(ChainError::OperationTooOld),
         }
     }
 
@@ -82,7 +82,7 @@ impl Chain {
         name: &str,
         bytes: &Bytes,
         number: u64,
-        round: Round,
+        operation: Operation,
     ) -> Result<Next, ChainError> {
         let store = self.access.store();
         let boot = || self.access.clock().boot_ms();
@@ -98,7 +98,8 @@ impl Chain {
                 // `AlreadyExists` too may be the answer to our own create.
                 Err(_) => Some(self.read_back(name, bytes, number).await?),
             };
-            let next = rules::next_step(answer.is_ok(), found, self.read_boot_ms, round, boot());
+            let next =
+                rules::next_step(answer.is_ok(), found, self.read_boot_ms, operation, boot());
             match (next, answer) {
                 (Next::Retry, Err(error)) if tries >= TRIES => return Err(error.into()),
                 (Next::Retry, _) => {}
@@ -242,8 +243,8 @@ mod tests {
         let vault = Vault::init(store, VaultOptions::new(providers)).await.expect("a vault");
         let mut chain = Chain::load(vault.access().clone()).await.expect("a chain");
         chain.write_guard = Some(40);
-        let (round, draft) = (vault.round(), Draft::of(Kind::Epoch, 0, ""));
-        let refused = chain.commit(&draft, round, 0).await;
+        let (operation, draft) = (vault.begin_operation(), Draft::of(Kind::Epoch, 0, ""));
+        let refused = chain.commit(&draft, operation, 0).await;
         assert!(
             matches!(refused, Err(ChainError::WriterTooOld { number: 1, bit: 40 })),
             "{refused:?}"
@@ -251,6 +252,6 @@ mod tests {
         chain.refresh().await.expect("reading still works");
         assert_eq!(chain.write_guard, Some(40), "the head is the same");
         chain.write_guard = None;
-        assert_eq!(chain.commit(&draft, round, 0).await.expect("won"), CommitOutcome::Won(2));
+        assert_eq!(chain.commit(&draft, operation, 0).await.expect("won"), CommitOutcome::Won(2));
     }
 }

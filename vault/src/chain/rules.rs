@@ -1,6 +1,6 @@
 //! The rules for committing, without any I/O.
 //!
-//! - A round that is older than 6 hours makes no attempt to commit.
+//! - An operation that is older than 6 hours makes no attempt to commit.
 //! - If more than 10 minutes passed between reading the head and creating the commit, a listing
 //!   must confirm the commit.
 //! - A known head is used for probing for at most 6 days, and only while its object exists.
@@ -13,8 +13,8 @@ use holdfast_policies::prune::KEPT_COMMITS;
 
 /// The epoch of a chain that never had a revision log.
 pub(crate) const FIRST_EPOCH: u64 = 1;
-/// The longest life of a round, in milliseconds of the clock that also counts suspend.
-pub(crate) const ROUND_LIMIT_MS: i64 = 6 * 3_600_000;
+/// The longest life of an operation, in milliseconds of the clock that also counts suspend.
+pub(crate) const OPERATION_LIMIT_MS: i64 = 6 * 3_600_000;
 /// If more time than this passed since the head was read, LIST must confirm a created commit.
 pub(crate) const CONFIRM_AFTER_MS: i64 = 10 * 60_000;
 /// Objects that were uploaded longer ago than this are checked again before a commit names them.
@@ -54,24 +54,24 @@ impl Default for ChainLimits {
     }
 }
 
-/// The start of a round, which is when its base was read. After [`ROUND_LIMIT_MS`] the round must
-/// not commit.
+/// A backup, or other work that ends with a commit. It starts when its base is read, and must not
+/// commit after [`OPERATION_LIMIT_MS`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Round {
+pub struct Operation {
     /// `Clock::boot_ms` at its start.
     pub started_boot_ms: i64,
 }
 
-impl Round {
-    /// A round that starts now.
-    pub fn begin(boot_ms: i64) -> Round {
-        Round { started_boot_ms: boot_ms }
+impl Operation {
+    /// An operation that starts now.
+    pub fn begin(boot_ms: i64) -> Operation {
+        Operation { started_boot_ms: boot_ms }
     }
 
-    /// Whether the round may still try to commit.
+    /// Whether the operation may still try to commit.
     pub(crate) fn may_attempt(&self, boot_ms: i64) -> bool {
         let age = boot_ms - self.started_boot_ms;
-        (0..=ROUND_LIMIT_MS).contains(&age)
+        (0..=OPERATION_LIMIT_MS).contains(&age)
     }
 }
 
@@ -98,7 +98,7 @@ pub enum Next {
     Lost,
     /// There is no commit with this number: try again.
     Retry,
-    /// The round is too old to try again.
+    /// The operation is too old to try again.
     TooOld,
 }
 
@@ -108,7 +108,7 @@ pub fn next_step(
     created: bool,
     found: Option<Found>,
     head_read_boot_ms: i64,
-    round: Round,
+    operation: Operation,
     boot_ms: i64,
 ) -> Next {
     let ours = created || found == Some(Found::Ours);
@@ -118,7 +118,7 @@ pub fn next_step(
     }
     match found {
         Some(Found::Other) => Next::Lost,
-        _ if round.may_attempt(boot_ms) => Next::Retry,
+        _ if operation.may_attempt(boot_ms) => Next::Retry,
         _ => Next::TooOld,
     }
 }
@@ -150,17 +150,20 @@ mod tests {
 
     #[test]
     fn the_next_step_depends_on_the_commit_that_was_found() {
-        let round = Round::begin(0);
-        let at = |created, found| next_step(created, found, 0, round, MINUTE);
+        let operation = Operation::begin(0);
+        let at = |created, found| next_step(created, found, 0, operation, MINUTE);
         assert_eq!(at(true, None), Next::Won);
         assert_eq!(at(false, Some(Found::Ours)), Next::Won);
         assert_eq!(at(false, Some(Found::Other)), Next::Lost);
         assert_eq!(at(false, Some(Found::Nothing)), Next::Retry);
-        assert_eq!(next_step(true, None, 0, round, 11 * MINUTE), Next::Confirm);
-        assert_eq!(next_step(false, Some(Found::Ours), 0, round, 11 * MINUTE), Next::Confirm);
+        assert_eq!(next_step(true, None, 0, operation, 11 * MINUTE), Next::Confirm);
+        assert_eq!(next_step(false, Some(Found::Ours), 0, operation, 11 * MINUTE), Next::Confirm);
         let late = 361 * MINUTE;
-        assert_eq!(next_step(false, Some(Found::Nothing), late, round, late), Next::TooOld);
-        assert!(!Round::begin(MINUTE).may_attempt(0), "a clock that went back allows no attempt");
+        assert_eq!(next_step(false, Some(Found::Nothing), late, operation, late), Next::TooOld);
+        assert!(
+            !Operation::begin(MINUTE).may_attempt(0),
+            "a clock that went back allows no attempt"
+        );
     }
 
     #[test]
@@ -170,7 +173,7 @@ mod tests {
         assert_eq!(commit_time_ms(2_000_000, 0, Some(&head)), 2_000_000);
     }
 
-    /// Without the bound, one round with a clock a year ahead would set the chain's time a year
+    /// Without the bound, one backup with a clock a year ahead would set the chain's time a year
     /// ahead for good, and retention would keep everything.
     #[test]
     fn a_commit_time_far_ahead_is_limited_and_then_corrected() {

@@ -5,7 +5,7 @@
 
 use crate::chain::Chain;
 use crate::chain::access::AccessError;
-use crate::chain::rules::{RECHECK_AFTER_MS, ROUND_LIMIT_MS};
+use crate::chain::rules::{OPERATION_LIMIT_MS, RECHECK_AFTER_MS};
 use crate::format::keys::DataSeed;
 use crate::proto;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -58,11 +58,11 @@ impl WriterKeys {
         let listed = chain.head().seeds.iter().find(|seed| seed.seed_id == self.seed.seed_id);
         match listed {
             // A retired seed has no wraps in use. Only seeds that are older than a week and that no
-            // object names are retired, so this hardly happens within a round of six hours.
+            // object names are retired, so this hardly happens within an operation of six hours.
             Some(seed) => !seed.wraps.is_empty(),
             None => {
                 let age = chain.access().clock().boot_ms() - self.made_boot_ms;
-                !self.committed.load(Ordering::Relaxed) && (0..ROUND_LIMIT_MS).contains(&age)
+                !self.committed.load(Ordering::Relaxed) && (0..OPERATION_LIMIT_MS).contains(&age)
             }
         }
     }

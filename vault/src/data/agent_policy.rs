@@ -20,7 +20,7 @@ pub struct AgentPolicy {
     pub zone: Zone,
     /// How long condemned objects are kept.
     pub grace: Duration,
-    /// The shortest time between two scheduled rounds, if it is known.
+    /// The shortest time between two scheduled backups, if it is known.
     pub interval: Option<Duration>,
 }
 
@@ -37,7 +37,7 @@ impl Default for AgentPolicy {
 }
 
 impl AgentPolicy {
-    /// The time between two rounds; an hour if it is unknown.
+    /// The time between two backups; an hour if it is unknown.
     pub fn interval(&self) -> Duration {
         self.interval.unwrap_or(Duration::from_secs(3600))
     }

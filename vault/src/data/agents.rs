@@ -112,7 +112,7 @@ impl proto::Observation {
     /// `lease_ms`: how long it counts after each write; 0: until it ends.
     pub fn of(seen: &Observation, lease_ms: i64) -> proto::Observation {
         proto::Observation {
-            check: format!("{:?}", seen.check),
+            check: seen.check.name(),
             subject: seen.subject.to_string(),
             passed: (seen.outcome != Outcome::Unknown).then_some(seen.outcome == Outcome::Passed),
             commit: seen.at.commit,

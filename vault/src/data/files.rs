@@ -121,7 +121,7 @@ impl Vault {
         }
         self.chain().check_head().await?;
         self.prepare_to_write().await?;
-        let (round, keys) = (self.round(), WriterKeys::create(self.chain()).await?);
+        let (operation, keys) = (self.begin_operation(), WriterKeys::create(self.chain()).await?);
         let object = self.upload_files(node, &keys).await?;
         let draft = |chain: &Chain| {
             let reason = lost.as_ref().map_or("", |_| ", since the last version is damaged");
@@ -136,7 +136,7 @@ impl Vault {
             release_replaced(&mut draft, chain, index);
             Ok(Some(draft))
         };
-        Ok(self.small_commit_in_round(round, draft).await?)
+        Ok(self.small_commit_in(operation, draft).await?)
     }
 
     async fn upload_files(

@@ -36,7 +36,7 @@ pub struct Settings {
     pub zone: Option<Zone>,
     /// How long condemned objects are kept.
     pub grace: Option<Duration>,
-    /// The shortest time between two scheduled rounds, if it is known.
+    /// The shortest time between two scheduled backups, if it is known.
     pub interval: Option<Duration>,
     /// Whether the node is configured to write the revision log.
     pub has_log: bool,

@@ -61,7 +61,7 @@ impl Vault {
         self.refresh().await?;
         self.chain().check_writable()?;
         let access = self.access().clone();
-        let round = self.round();
+        let operation = self.begin_operation();
         let mut repair =
             KeyRepair { has_written_root: self.ensure_root().await?, ..KeyRepair::default() };
         let first = access.providers().first_key().await.unwrap_or_else(|source| {
@@ -105,7 +105,7 @@ impl Vault {
                 repair.wrapped = draft.seeds.len();
                 Ok((repair.wrapped > 0).then_some(draft))
             };
-            self.small_commit_in_round(round, draft).await?;
+            self.small_commit_in(operation, draft).await?;
         }
         let is_new = repair.wrapped > 0 && !was_known && is_known_key(self.chain(), &first);
         repair.new_first_key = is_new.then(|| first.clone());

@@ -71,7 +71,7 @@ pub enum SnapshotError {
         /// How often.
         times: u32,
     },
-    /// A prune retired the round's data seed while it was in use.
+    /// A prune retired the backup's data seed while it was in use.
     #[error("a prune retired the data key of this backup; run the backup again, it gets a new one")]
     SeedRetired,
     /// There is no such snapshot.
@@ -118,7 +118,7 @@ impl SnapshotError {
     pub fn is_loss(&self) -> bool {
         match self {
             // `NoWrap` is no loss: only a listing shows no wrap for the seed. The listing may be
-            // out of date, and the round is tried again.
+            // out of date, and the backup is tried again.
             SnapshotError::Chain(ChainError::Keys(AccessError::WrapsGone { .. })) => true,
             SnapshotError::Chain(error) => error.is_loss(),
             _ => false,

@@ -198,10 +198,10 @@ fn bounded(status: &Status) -> Status {
         status.problems.push(crate::proto::Problem { id, text, since_ms: 0, origin: None });
     }
     let problems = status.problems.iter_mut().flat_map(|one| [&mut one.id, &mut one.text]);
-    let round = status.last_backup.iter_mut().map(|round| &mut round.outcome);
+    let backup = status.last_backup.iter_mut().map(|backup| &mut backup.outcome);
     let drill = status.failed_drill.iter_mut().flat_map(|one| [&mut one.level, &mut one.reason]);
     let own = [&mut status.host, &mut status.agent_version];
-    problems.chain(round).chain(drill).chain(own).for_each(|text| truncate(text, TEXT_BYTES));
+    problems.chain(backup).chain(drill).chain(own).for_each(|text| truncate(text, TEXT_BYTES));
     let origins = status.problems.iter_mut().filter_map(|one| one.origin.as_mut());
     origins.for_each(|origin| truncate(&mut origin.host, HOST_BYTES));
     let mut bytes = 0;

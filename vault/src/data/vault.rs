@@ -2,7 +2,7 @@
 
 use crate::chain::access::Access;
 use crate::chain::draft::Draft;
-use crate::chain::{Chain, ChainError, CommitOutcome, Round, Witness};
+use crate::chain::{Chain, ChainError, CommitOutcome, Operation, Witness};
 use crate::format::{HoldId, ObjectId};
 use crate::proto::action::Kind;
 use crate::proto::{
@@ -133,9 +133,9 @@ impl Vault {
         self.chain.refresh().await?;
         self.prepare_to_write().await?;
         let gone = self.access().repair_wraps(&self.seeds_to_check()).await;
-        // After a round's time limit, a rewrap by another process may be the reason why they are
-        // missing.
-        let in_time = Round::begin(began_ms).may_attempt(self.access().clock().boot_ms());
+        // After an operation's time limit, a rewrap by another process may be the reason why they
+        // are missing.
+        let in_time = Operation::begin(began_ms).may_attempt(self.access().clock().boot_ms());
         self.writer().wraps_repaired |= in_time;
         options.damaged.extend(objects_without_seed(&self.chain, &gone).filter(|_| in_time));
         let is_usable = |keys: &Arc<WriterKeys>| {
@@ -189,7 +189,7 @@ impl Vault {
         let created_ms = self.access().clock().now_ms();
         let pin = Pin { snapshot, reason: reason.to_owned(), created_ms, expires_ms };
         self.commit_for_snapshot(
-            self.round(),
+            self.begin_operation(),
             (snapshot, Kind::Pin, reason),
             move |draft, chain| {
                 let mut pins = chain.head().pins.clone();
@@ -204,7 +204,7 @@ impl Vault {
     /// Removes the pin of a snapshot.
     pub async fn unpin(&mut self, snapshot: u64) -> Result<u64, SnapshotError> {
         self.commit_for_snapshot(
-            self.round(),
+            self.begin_operation(),
             (snapshot, Kind::Pin, "removed"),
             move |draft, chain| {
                 let mut pins = chain.head().pins.clone();
@@ -229,7 +229,7 @@ impl Vault {
         let id = HoldId::random(&mut **self.access().entropy());
         let reason_text = reason.to_owned();
         self.commit_for_snapshot(
-            self.round(),
+            self.begin_operation(),
             (snapshot, Kind::Hold, reason),
             move |draft, chain| {
                 let mut holds = chain.head().holds.clone();
@@ -248,26 +248,30 @@ impl Vault {
     pub async fn report(&mut self, report: &Report) -> Result<u64, SnapshotError> {
         self.chain.refresh().await?;
         self.prepare_to_write().await?;
-        let round = self.round();
+        let operation = self.begin_operation();
         let object = self.access().put_message(ObjectKind::Report, report).await?;
         let (snapshot, level, when) = (report.snapshot, report.level + 1, report.finished_ms);
         let passed = report.passed;
         let expired_before = reports::expired_before(&self.chain, &object).await;
         let reason = if passed { String::new() } else { report.failure.clone() };
-        self.commit_for_snapshot(round, (snapshot, Kind::Proven, &reason), move |draft, chain| {
-            let kept = Vec::from_iter(chain.reports().into_keys());
-            for (_, id) in reports::leaving(&kept, expired_before) {
-                draft.removed.push(*id);
-                draft.condemned.push(*id);
-            }
-            // A bridge may have found the upload and added it.
-            if kept.iter().all(|(_, id)| id.to_bytes() != object.object_id) {
-                draft.added.push(object.clone());
-            }
-            if passed {
-                draft.catalogue.proven.insert(snapshot, (level, when));
-            }
-        })
+        self.commit_for_snapshot(
+            operation,
+            (snapshot, Kind::Proven, &reason),
+            move |draft, chain| {
+                let kept = Vec::from_iter(chain.reports().into_keys());
+                for (_, id) in reports::leaving(&kept, expired_before) {
+                    draft.removed.push(*id);
+                    draft.condemned.push(*id);
+                }
+                // A bridge may have found the upload and added it.
+                if kept.iter().all(|(_, id)| id.to_bytes() != object.object_id) {
+                    draft.added.push(object.clone());
+                }
+                if passed {
+                    draft.catalogue.proven.insert(snapshot, (level, when));
+                }
+            },
+        )
         .await
     }
 
@@ -297,11 +301,11 @@ impl Vault {
     /// Makes a commit that concerns one snapshot, which must exist.
     async fn commit_for_snapshot(
         &mut self,
-        round: Round,
+        operation: Operation,
         (snapshot, kind, reason): (u64, Kind, &str),
         change: impl Fn(&mut Draft, &Chain),
     ) -> Result<u64, SnapshotError> {
-        let commit = self.small_commit_in_round(round, |chain| {
+        let commit = self.small_commit_in(operation, |chain| {
             if chain.catalogue().get(snapshot).is_none() {
                 return Ok(None);
             }
@@ -316,10 +320,10 @@ impl Vault {
         outcome.ok_or(SnapshotError::NoSnapshot { number: snapshot, was_there: false })
     }
 
-    /// A round that begins now. Call it before an upload for a small commit: an unnamed object that
-    /// is older than a round may be deleted as an orphan.
-    pub(crate) fn round(&self) -> Round {
-        Round::begin(self.access().clock().boot_ms())
+    /// An operation that begins now. Call it before an upload for a small commit: an unnamed object
+    /// that is older than an operation may be deleted as an orphan.
+    pub(crate) fn begin_operation(&self) -> Operation {
+        Operation::begin(self.access().clock().boot_ms())
     }
 
     /// Makes a small commit for which nothing was uploaded before.
@@ -327,21 +331,21 @@ impl Vault {
         &mut self,
         draft: impl FnMut(&Chain) -> Result<Option<Draft>, ChainError>,
     ) -> Result<Option<u64>, ChainError> {
-        self.small_commit_in_round(self.round(), draft).await
+        self.small_commit_in(self.begin_operation(), draft).await
     }
 
     /// Builds a draft from the head and commits it, again from each new head until it wins. `None`:
     /// the draft was empty.
-    pub(crate) async fn small_commit_in_round(
+    pub(crate) async fn small_commit_in(
         &mut self,
-        round: Round,
+        operation: Operation,
         mut draft: impl FnMut(&Chain) -> Result<Option<Draft>, ChainError>,
     ) -> Result<Option<u64>, ChainError> {
         self.chain.refresh().await?;
         self.prepare_to_write().await?;
         for _ in 0..COMMIT_ATTEMPTS {
             let Some(draft) = draft(&self.chain)? else { return Ok(None) };
-            if let CommitOutcome::Won(number) = self.chain.commit(&draft, round, 0).await? {
+            if let CommitOutcome::Won(number) = self.chain.commit(&draft, operation, 0).await? {
                 return Ok(Some(number));
             }
         }

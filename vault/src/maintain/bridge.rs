@@ -46,7 +46,7 @@ impl Vault {
 
     /// Gives no objects if the chain has changed meanwhile.
     async fn try_bridge(&self) -> Result<Vec<Gap>, VaultError> {
-        let round = self.round();
+        let operation = self.begin_operation();
         self.chain().check_head().await?;
         let Some(Bridge { chain, mut draft, lost }) = self.chain().plan_bridge().await? else {
             return Ok(Vec::new());
@@ -60,7 +60,7 @@ impl Vault {
         if draft.floor > self.head().floor {
             self.prepare_to_raise_floor().await?;
         }
-        match writer.into_chain().commit(&draft, round, 0).await {
+        match writer.into_chain().commit(&draft, operation, 0).await {
             Ok(CommitOutcome::Won(_)) => Ok(lost),
             // The winner's commit need not fit the rebuilt state.
             Ok(CommitOutcome::Lost) | Err(ChainError::State(_)) => Ok(Vec::new()),

@@ -252,7 +252,7 @@ impl Vault {
         self.prepare_to_write().await?;
         self.access().repair_wraps(&self.head().seeds).await;
         let access = self.access().clone();
-        let round = self.round();
+        let operation = self.begin_operation();
         let mut report = RewrapReport::default();
         let mut fresh: BTreeMap<Bytes, Renewal> = BTreeMap::new();
         for seed in &self.head().seeds {
@@ -287,7 +287,7 @@ impl Vault {
         }
         let now_ms = access.clock().now_ms();
         report.number = self
-            .small_commit_in_round(round, |chain| {
+            .small_commit_in(operation, |chain| {
                 let mut draft = Draft::of(Kind::Seed, 0, "rewrap");
                 draft.recovery_public.clone_from(&recovery_public);
                 for seed in &chain.head().seeds {
@@ -307,7 +307,7 @@ impl Vault {
         self.refresh().await?;
         self.prepare_to_write().await?;
         let access = self.access().clone();
-        let round = self.round();
+        let operation = self.begin_operation();
         let index = IndexSeed::random(&mut **access.entropy());
         let mut seed = access.store_seed(index.seed()).await?;
         // The seed with the newest time seals, so it must be newer than all others even if the
@@ -319,7 +319,7 @@ impl Vault {
         // header has the seed's id.
         access.add_seed(index.seed().clone());
         let number = self
-            .small_commit_in_round(round, |_| {
+            .small_commit_in(operation, |_| {
                 let mut draft = Draft::of(Kind::Seed, 0, "a new index seed");
                 draft.seeds.push(seed.clone());
                 Ok(Some(draft))

@@ -295,7 +295,7 @@ fn lacking_setting(text: &str, error: &object_store::Error) -> Option<(String, &
 }
 
 /// The same for a call that reads an object. A bad sector is permanent, unlike a network error.
-/// Without this distinction, rounds would fail for ever and a check would end at that object.
+/// Without this distinction, backups would fail for ever and a check would end at that object.
 pub(crate) fn classify_read(name: &str, error: &object_store::Error) -> StoreError {
     match io_error(error) {
         Some(io) if is_bad_medium(io) => {

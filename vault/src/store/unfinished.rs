@@ -1,7 +1,7 @@
 //! Multipart uploads that were begun and never finished or aborted. Their parts are billed, and no
 //! listing shows them.
 //!
-//! Uploads that may still be in use are left alone; a round takes at most six hours. Only uploads
+//! Uploads that may still be in use are left alone; a backup takes at most six hours. Only uploads
 //! below the requested folder are examined. The number of pages and their size are bounded.
 
 use super::s3::Bucket;
@@ -10,7 +10,7 @@ use object_store::multipart::MultipartStore;
 use object_store::path::Path;
 use serde::Deserialize;
 
-/// Minimum age of an abandoned upload: four times the longest round.
+/// Minimum age of an abandoned upload: four times the longest backup.
 pub(crate) const ABANDONED_MS: i64 = 24 * 3_600_000;
 /// Maximum number of uploads that are examined.
 const LIMIT: usize = 100_000;

@@ -46,25 +46,25 @@ pub(super) async fn writer(world: Arc<World>, actor: u64) {
     for _ in 0..4 + dice.below(6) {
         pause(&mut dice).await;
         let given = world.member_state(&mut dice);
-        world.rounds.lock().unwrap().tried += 1;
+        world.backups.lock().unwrap().tried += 1;
         let Some(outcome) = may_crash(&mut dice, vault.snapshot(given.source(), &small())).await
         else {
-            world.rounds.lock().unwrap().crashed += 1;
+            world.backups.lock().unwrap().crashed += 1;
             let Some(next) = world.start(actor, &memory).await else { return };
             vault = next;
             continue;
         };
         world.record_head(&vault, &mut memory);
-        let mut rounds = world.rounds.lock().unwrap();
+        let mut backups = world.backups.lock().unwrap();
         match outcome {
             Ok(Outcome::Committed(summary)) => {
-                rounds.committed += 1;
+                backups.committed += 1;
                 let mut acknowledged = world.acknowledged.lock().unwrap();
                 acknowledged.insert(summary.number, summary.entry.body_id.clone());
                 assert!(summary.findings.is_empty(), "{:?}", summary.findings);
             }
-            Ok(Outcome::Covered { .. }) => rounds.covered += 1,
-            Err(SnapshotError::Chain(ChainError::RoundTooOld)) => rounds.too_old += 1,
+            Ok(Outcome::Covered { .. }) => backups.covered += 1,
+            Err(SnapshotError::Chain(ChainError::OperationTooOld)) => backups.too_old += 1,
             _ => {}
         }
     }
@@ -110,7 +110,7 @@ pub(super) async fn pruner(world: Arc<World>, actor: u64) {
         match may_crash(&mut dice, vault.prune(&pruning())).await {
             Some(_) => world.record_head(&vault, &mut memory),
             None => {
-                world.rounds.lock().unwrap().crashed += 1;
+                world.backups.lock().unwrap().crashed += 1;
                 let Some(next) = world.start(actor, &memory).await else { return };
                 vault = next;
             }
@@ -137,7 +137,7 @@ pub(super) async fn reader(world: Arc<World>, actor: u64) {
         let entry = snapshots[usize::try_from(place).unwrap()].clone();
         match read_inline(&mut vault, entry.number).await {
             Ok((records, _)) => {
-                world.rounds.lock().unwrap().read += 1;
+                world.backups.lock().unwrap().read += 1;
                 let expected = world.expected.lock().unwrap();
                 assert_eq!(&records, &expected[&(entry.raft_index, entry.revision)]);
             }
@@ -185,7 +185,7 @@ pub(super) async fn operator(world: Arc<World>, actor: u64) {
             world.record_head(&vault, &mut memory);
             continue;
         }
-        world.rounds.lock().unwrap().crashed += 1;
+        world.backups.lock().unwrap().crashed += 1;
         let Some(next) = world.start(actor, &memory).await else { return };
         vault = next;
     }

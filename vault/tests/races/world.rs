@@ -76,9 +76,9 @@ impl Dice {
     }
 }
 
-/// What happened in the processes' rounds.
+/// What happened in the processes' backups.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Rounds {
+pub(super) struct Backups {
     pub(super) tried: u64,
     pub(super) committed: u64,
     pub(super) covered: u64,
@@ -99,7 +99,7 @@ pub(super) struct World {
     pub(super) acknowledged: Mutex<BTreeMap<u64, Bytes>>,
     /// Every head that any process has seen.
     pub(super) witnesses: Mutex<BTreeMap<u64, Witness>>,
-    pub(super) rounds: Mutex<Rounds>,
+    pub(super) backups: Mutex<Backups>,
     faults: FlakyNetworkOptions,
     timeout: Duration,
     /// The process whose machine sleeps for weeks between a decision and its request; 0: none.
@@ -134,7 +134,7 @@ impl World {
             expected: Mutex::default(),
             acknowledged: Mutex::default(),
             witnesses: Mutex::default(),
-            rounds: Mutex::default(),
+            backups: Mutex::default(),
             faults,
             timeout,
             suspended_process: dice.below(8),

@@ -12,7 +12,7 @@ fn at(seconds: i64) -> Timestamp {
 fn settings() -> Settings {
     let schedule = |line| Schedule::parse(line, &Zone::utc()).unwrap();
     Settings {
-        rounds: schedule("0 * * * *"),
+        backups: schedule("0 * * * *"),
         drills: Some(schedule("30 */6 * * *")),
         prune: true,
         backoff: Backoff {
@@ -133,7 +133,7 @@ fn without_passed_drill(cycle: &mut Cycle, actions: &[Action], now: Timestamp) -
 fn pauses_after_failed_drills_double() {
     // Nothing else is due for months.
     let yearly = Schedule::parse("@yearly", &Zone::utc()).unwrap();
-    let settings = Settings { rounds: yearly.clone(), drills: Some(yearly), ..settings() };
+    let settings = Settings { backups: yearly.clone(), drills: Some(yearly), ..settings() };
     let mut cycle = Cycle::new(settings, RunHistory { last_drill: None, ..ran(0) });
     assert_eq!(started(&cycle.step(Event::Wake, at(0))), Some(Job::Drill));
     // Each drill takes two minutes, so the next one begins twenty minutes later at the earliest.

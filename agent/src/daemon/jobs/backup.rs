@@ -120,7 +120,7 @@ impl Worker {
         let (agent, at) = (self.context.shared.lock().state.agent_id, Stamp::time(now_ms));
         let passed =
             |check| Observation { agent, ..Observation::passed(check, Subject::Cluster, at) };
-        self.context.observe(Check::OF_ROUND.map(passed));
+        self.context.observe(Check::OF_BACKUP.map(passed));
         Ok(report)
     }
 
@@ -141,12 +141,12 @@ impl Worker {
         if has_problems || self.request.is_some() || !waits {
             return None;
         }
-        let (rounds, now) = (self.context.rounds(), self.context.env.clock.now());
+        let (backups, now) = (self.context.backup_schedule(), self.context.env.clock.now());
         let entry = vault
             .chain()
             .catalogue()
             .latest()
-            .filter(|entry| keeps_schedule(entry.taken_ms, &rounds, now))
+            .filter(|entry| keeps_schedule(entry.taken_ms, &backups, now))
             .cloned();
         entry.map(|entry| BackupReport { entry, ..BackupReport::default() })
     }
@@ -276,12 +276,12 @@ mod tests {
     #[test]
     fn a_missed_backup_and_a_snapshot_from_the_future_do_not_keep_the_schedule() {
         let hourly = ScheduleConfig::default();
-        let (rounds, now) = (
+        let (backups, now) = (
             hourly.rounds.schedule(&hourly.time_zone),
             "2026-12-25T12:00:00Z".parse::<Timestamp>().unwrap(),
         );
         let kept = [-1, 1, 59, 61]
-            .map(|minutes| keeps_schedule(now.as_millisecond() - minutes * 60_000, &rounds, now));
+            .map(|minutes| keeps_schedule(now.as_millisecond() - minutes * 60_000, &backups, now));
         assert_eq!(kept, [false, true, true, false]);
     }
 }

@@ -231,10 +231,10 @@ impl Worker {
     /// that says which one, where, and for how long.
     async fn keep_in_spool(&mut self, now_ms: i64) -> Result<String, BackupError> {
         let context = self.context.clone();
-        let rounds = context.rounds();
+        let backups = context.backup_schedule();
         let next = |waiting: &MemberSnapshot| {
             let taken = Timestamp::from_millisecond(waiting.taken_ms()).ok();
-            taken.and_then(|taken| rounds.next_after(taken))
+            taken.and_then(|taken| backups.next_after(taken))
         };
         let replaced_at = self.keyless.waiting.as_ref().and_then(next);
         if replaced_at.is_none_or(|next| next.as_millisecond() <= now_ms) {

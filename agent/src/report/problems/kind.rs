@@ -181,7 +181,7 @@ impl Kind {
     pub fn check(self) -> Option<Check> {
         match self.source() {
             Backup if self == Kind::BackupFailed => Some(Check::Backup),
-            Backup => Some(Check::Round),
+            Backup => Some(Check::Findings),
             Duty(_) => Some(Check::Service),
             Job(_) => Some(Check::Upkeep),
             Fact | Verdict(_) => None,
@@ -192,7 +192,7 @@ impl Kind {
     pub fn of_check(check: Check) -> Kind {
         match check {
             Check::Integrity | Check::Rebuild => Kind::Damage,
-            Check::Schedule | Check::LastRound => Kind::Overdue,
+            Check::Schedule | Check::LastBackup => Kind::Overdue,
             Check::LastDrill | Check::Certificates | Check::Upkeep => Kind::BackupWarning,
             Check::Replica => Kind::ReplicaCopy,
             Check::Locks => Kind::ObjectLocks,

@@ -1,4 +1,4 @@
-//! A small vault that executes plans during random sequences of rounds, and checks the invariants
+//! A small vault that executes plans during random sequences of backups, and checks the invariants
 //! at each deletion.
 
 use super::*;
@@ -200,7 +200,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
-    fn no_sequence_of_rounds_deletes_needed_objects(
+    fn no_sequence_of_backups_deletes_needed_objects(
         ops in proptest::collection::vec(op(), 1..60),
     ) {
         let mut vault = Vault::new();

@@ -50,7 +50,7 @@ impl Points<'_> {
         let tail =
             if is_broken { None } else { Some(self.tail(base, Until::Time(time_ms)).await?) };
         let mut before = entries.take_while(|entry| entry.timeline_id == base.timeline_id);
-        // Some snapshots have the time at which their round began, and revisions from later.
+        // Some snapshots have the time at which their backup began, and revisions from later.
         if tail.as_ref().is_none_or(|tail| tail.through == tail.after && time_ms < base.time_ms)
             && let Some(before) =
                 before.find(|entry| !self.restorable.broken.contains_key(&entry.number))

@@ -202,7 +202,7 @@ impl DrillReport {
         let tells_of_server = self.failure.as_ref().is_none_or(|found| found.level == Level::L6);
         let is_own_check = !request.server.is_bundled() && !request.is_of_older_state;
         checks.extend((tells_of_server && is_own_check).then_some(Check::Server));
-        let checks = checks.iter().map(|check| format!("{check:?}")).collect();
+        let checks = checks.iter().map(|check| check.name()).collect();
         Report {
             checks,
             is_of_older_state: request.is_of_older_state && !concerns_newest,

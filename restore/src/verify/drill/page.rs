@@ -211,7 +211,7 @@ impl DrillPage<'_> {
 
 /// This drill, and all drills with it, from the first to the last.
 fn past_drills(report: &DrillReport, history: &History) -> (PastDrill, Vec<PastDrill>) {
-    let checks = report.checks(false).iter().map(|check| format!("{check:?}")).collect();
+    let checks = report.checks(false).iter().map(|check| check.name()).collect();
     let is_own = |stored: &&Report| holdfast_vault::format::hex(&stored.report_id) == report.id;
     let mut own = PastDrill::from(&Report { checks, ..report.message() });
     if own.result == DrillResult::Passed && report.has_step(OVERDUE_STEP) {

@@ -1,4 +1,4 @@
-//! The revision log beside etcd 3.6: a snapshot from it against a round that reads the database,
+//! The revision log beside etcd 3.6: a snapshot from it against a backup that reads the database,
 //! and puts with and without its watch.
 
 use crate::Setup;
@@ -37,23 +37,23 @@ pub(crate) async fn snapshots(
         })
         .transpose()?;
     let (mut daemon, agent) = start(&vault, "Starting a job").await?;
-    let first = vault.round_of(agent)?.peak_anonymous;
-    // A killed one may not have saved the time of its round, and would read everything again.
+    let first = vault.backup_of(agent)?.peak_anonymous;
+    // A killed one may not have saved the time of its backup, and would read everything again.
     holdfast_peers::signal("TERM", agent);
     daemon.wait().await?;
     whole.as_ref().map(Vault::backup).transpose()?;
     let (_daemon, agent) = start(&vault, "role=Active").await?;
-    let cold = vault.round_of(agent)?;
+    let cold = vault.backup_of(agent)?;
     let (mut agents, mut ours, mut theirs, mut peak) =
         (Vec::new(), Vec::new(), Vec::new(), cold.peak_anonymous);
     for _ in 0..runs {
         cluster.update(UPDATES, 0).await?;
         cluster.compact().await?;
         let before = processor_time_of(etcd)?;
-        let round = vault.round_of(agent)?;
-        ours.push(round.processor + processor_time_of(etcd)? - before);
-        agents.push(round.processor);
-        peak = peak.max(round.peak_anonymous);
+        let backup = vault.backup_of(agent)?;
+        ours.push(backup.processor + processor_time_of(etcd)? - before);
+        agents.push(backup.processor);
+        peak = peak.max(backup.peak_anonymous);
         if let Some(whole) = &whole {
             // The baseline's log is not read: other versions word it differently.
             let before = processor_time_of(etcd)?;
@@ -61,12 +61,12 @@ pub(crate) async fn snapshots(
         }
     }
     if vault.logged("whole=false") != runs + 1 {
-        return Err("a round read the whole database".into());
+        return Err("a backup read the whole database".into());
     }
     let mut rows = vec![
         ("from the log: CPU of agent and etcd", seconds(median(&ours))),
         ("of that the agent", seconds(median(&agents))),
-        ("the agent's first round after a start", seconds(cold.processor)),
+        ("the agent's first backup after a start", seconds(cold.processor)),
         ("peak RssAnon of the agent", mebibytes(peak)),
         ("peak RssAnon in the first backup", mebibytes(first)),
     ];

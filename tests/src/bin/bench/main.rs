@@ -56,7 +56,7 @@ struct Arguments {
     /// The holdfast binary
     #[arg(long, value_name = "FILE")]
     holdfast: PathBuf,
-    /// The binary whose whole rounds the revision log is compared with [default: the same]
+    /// The binary whose whole backups the revision log is compared with [default: the same]
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
     /// Approximate size of the store's database, in MB

@@ -46,16 +46,16 @@ pub(crate) async fn compare(setup: &Setup, cluster: &Cluster, scale: Scale) -> R
     let turn = u32::try_from(turn)?;
     let recording = record(&vault, cluster, &mut traffic, turn, scale.runs).await?;
     let writes = u64::from(WRITES_PER_SECOND) * 3600 * scale.share / 100;
-    let round = rounds(&vault, cluster, &mut traffic, writes, scale.runs).await?;
+    let backup = backups(&vault, cluster, &mut traffic, writes, scale.runs).await?;
 
     let hourly = |time: Duration| time * 3600 / turn;
     let added = recording.etcd_followed.saturating_sub(recording.etcd_alone);
     let (reading, save) = (median(&readings) / 24, median(&saves));
-    let total = hourly(recording.agent + added) + round + reading;
+    let total = hourly(recording.agent + added) + backup + reading;
     let rows = [
         (format!("recording: the agent, scaled from {turn} s"), hourly(recording.agent)),
         (format!("recording: what it adds to etcd, scaled from {turn} s"), hourly(added)),
-        (format!("a snapshot from the log after {writes} writes"), round),
+        (format!("a snapshot from the log after {writes} writes"), backup),
         ("a 24th of the daily reading of the whole database".to_owned(), reading),
         ("an hour of protection".to_owned(), total),
         ("one etcdctl snapshot save".to_owned(), save),
@@ -101,7 +101,7 @@ async fn record(
 }
 
 /// The median cost of a snapshot from the log after an hour's writes.
-async fn rounds(
+async fn backups(
     vault: &Vault,
     cluster: &Cluster,
     traffic: &mut Traffic<'_>,
@@ -110,15 +110,15 @@ async fn rounds(
 ) -> Result<Duration> {
     let mut daemon = Daemon::start(vault, cluster.revision().await?).await?;
     let (agent, etcd, mut costs) = (daemon.process()?, cluster.etcd().process(), Vec::new());
-    // The first round of a daemon reads what the later ones remember.
-    vault.round_of(agent)?;
+    // The first backup of a daemon reads what the later ones remember.
+    vault.backup_of(agent)?;
     let from_log = |daemon: &Daemon| daemon.metric("holdfast_log_snapshots_total");
     for _ in 0..runs {
         traffic.hour(writes, &mut daemon).await?;
         let (count, before) = (from_log(&daemon), processor_time_of(etcd)?);
-        costs.push(vault.round_of(agent)?.processor + processor_time_of(etcd)? - before);
+        costs.push(vault.backup_of(agent)?.processor + processor_time_of(etcd)? - before);
         if from_log(&daemon) <= count {
-            return Err("a round read the whole database".into());
+            return Err("a backup read the whole database".into());
         }
     }
     daemon.stop().await?;

@@ -24,7 +24,7 @@ pub(crate) struct Backup {
 
 /// The agent's log line about a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct LoggedRound {
+pub(crate) struct LoggedBackup {
     /// Bytes received from the member.
     pub(crate) received_bytes: u64,
     /// Whether it read the whole database.
@@ -86,8 +86,8 @@ impl Vault {
             .count()
     }
 
-    /// Has that daemon run a round, and measures it.
-    pub(crate) fn round_of(&self, daemon: u32) -> Result<Beside> {
+    /// Has that daemon run a backup, and measures it.
+    pub(crate) fn backup_of(&self, daemon: u32) -> Result<Beside> {
         let mut command = Command::new(&self.holdfast);
         command.args(["agent", "--config", "daemon.yaml", "--once"]).current_dir(&self.folder);
         Ok(measure_beside(&mut command, &self.folder.join("agent.log"), daemon)?.1)
@@ -106,14 +106,14 @@ impl Vault {
     }
 
     /// Runs one backup and also measures the member. Returns the agent's log line, too.
-    pub(crate) fn backup_beside(&self, member: u32) -> Result<(Backup, Beside, LoggedRound)> {
+    pub(crate) fn backup_beside(&self, member: u32) -> Result<(Backup, Beside, LoggedBackup)> {
         let before = self.stored()?;
         let mut command = Command::new(&self.holdfast);
         command.args(["agent", "--config", "agent.yaml", "--once"]).current_dir(&self.folder);
         let log = self.folder.join("agent.log");
         let (run, beside) = measure_beside(&mut command, &log, member)?;
         let backup = Backup { run, added: self.stored()?.since(before) };
-        let logged = LoggedRound::of(&std::fs::read_to_string(&log)?);
+        let logged = LoggedBackup::of(&std::fs::read_to_string(&log)?);
         Ok((backup, beside, logged.ok_or("the agent's log reports no backup")?))
     }
 
@@ -174,14 +174,14 @@ impl Vault {
     }
 }
 
-impl LoggedRound {
-    fn of(log: &str) -> Option<LoggedRound> {
+impl LoggedBackup {
+    fn of(log: &str) -> Option<LoggedBackup> {
         let line = log.lines().find(|line| line.contains("Round complete."))?;
         let field = |name: &str| {
             line.split_whitespace().find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
         };
         let received_bytes = field("received_bytes")?.parse().ok()?;
-        Some(LoggedRound { received_bytes, whole: field("whole")? == "true" })
+        Some(LoggedBackup { received_bytes, whole: field("whole")? == "true" })
     }
 }
 
@@ -204,7 +204,7 @@ mod tests {
     fn log_line_of_a_backup_is_parsed() {
         let log = "12:00 INFO something else received_bytes=1\n\
                    12:01 INFO Round complete. snapshot=3 received_bytes=27 whole=false\n";
-        assert_eq!(LoggedRound::of(log), Some(LoggedRound { received_bytes: 27, whole: false }));
-        assert_eq!(LoggedRound::of("12:00 INFO nothing\n"), None);
+        assert_eq!(LoggedBackup::of(log), Some(LoggedBackup { received_bytes: 27, whole: false }));
+        assert_eq!(LoggedBackup::of("12:00 INFO nothing\n"), None);
     }
 }

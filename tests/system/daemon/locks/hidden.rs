@@ -213,8 +213,8 @@ async fn an_early_loss_does_not_cost_later_backups_nor_does_late_versioning() {
         assert_way_out(&site, "later").await;
         delete_all(&s3).await;
         assert_way_out(&site, "later").await;
-        let round = site.refuse(&["agent", "--once", "--config", &config(&site)]).await;
-        assert!(advised_time(&round).is_some() && !round.contains("--rebuild-root"), "{round}");
+        let backup = site.refuse(&["agent", "--once", "--config", &config(&site)]).await;
+        assert!(advised_time(&backup).is_some() && !backup.contains("--rebuild-root"), "{backup}");
     }
 }
 

@@ -125,7 +125,7 @@ impl Vault {
     /// Packs what is due, oldest first, if this cluster packs its log.
     #[crate::boxed]
     pub async fn pack(&mut self, options: &PackOptions) -> Result<PackReport, ChainError> {
-        let round = self.round();
+        let operation = self.begin_operation();
         self.refresh().await?;
         if !self.head().packs_log {
             return Ok(PackReport::default());
@@ -163,7 +163,7 @@ impl Vault {
             }
             Ok((report.packs > 0).then_some(draft))
         };
-        self.small_commit_in_round(round, draft).await?;
+        self.small_commit_in(operation, draft).await?;
         Ok(report)
     }
 }

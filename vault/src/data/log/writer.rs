@@ -66,7 +66,7 @@ impl Vault {
         };
         has_room(self.chain())?;
         self.prepare_to_write().await?;
-        let (round, access) = (self.round(), self.access().clone());
+        let (operation, access) = (self.begin_operation(), self.access().clone());
         let keys = WriterKeys::create(self.chain()).await?;
         let clocks = access.clocks_by_wrap(keys.seed()).await;
         let host = clocks.map_or_else(|| new.host.clone(), |clocks| with_skew(&new.host, clocks));
@@ -113,7 +113,7 @@ impl Vault {
                 ..Draft::of(Kind::Epoch, 0, &new.host)
             }))
         };
-        self.small_commit_in_round(round, draft).await?;
+        self.small_commit_in(operation, draft).await?;
         let last = LogPosition {
             epoch,
             through_revision: new.after_revision,

@@ -30,7 +30,7 @@ pub struct Policy {
     pub spared_below: u64,
     /// How long condemned objects are kept.
     pub grace: Duration,
-    /// The times between two scheduled rounds.
+    /// The times between two scheduled backups.
     pub intervals: BTreeSet<Duration>,
     /// Whether any node is configured to write the revision log.
     pub has_log: bool,
@@ -125,7 +125,7 @@ fn union(one: &RetentionPolicy, other: &RetentionPolicy) -> RetentionPolicy {
 }
 
 impl Policy {
-    /// The rules of each time zone, for rounds that are `interval` apart.
+    /// The rules of each time zone, for backups that are `interval` apart.
     pub fn by_zone(&self, interval: Option<Duration>) -> impl Iterator<Item = AgentPolicy> {
         self.retention.iter().map(move |(zone, retention)| AgentPolicy {
             retention: retention.clone(),

@@ -71,7 +71,7 @@ pub trait Source: Send {
     fn next_entry(&mut self) -> Result<Option<Entry<'_>>, SourceError>;
 
     /// Called after everything was read, to add facts that need all records (HashKV, counts of
-    /// keys, leases and users, key ids). May refuse the round, for example if the source's own
+    /// keys, leases and users, key ids). May refuse the backup, for example if the source's own
     /// HashKV differs.
     fn finish(&mut self, walk: &WalkResult, facts: &mut Facts) -> Result<(), SourceError>;
 }

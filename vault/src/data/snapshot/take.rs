@@ -1,7 +1,7 @@
 //! Taking a snapshot: compare, upload, check that it is the same cluster, write the body, commit.
 //!
 //! Nothing is committed before all records were compared and the source was accepted. The base is
-//! always the head. If another writer commits first, the round ends if that snapshot is as new as
+//! always the head. If another writer commits first, the backup ends if that snapshot is as new as
 //! ours; it keeps its uploads if the live set is unchanged; else it reads its source again. Uploads
 //! that are not used become orphans and do no harm.
 
@@ -22,7 +22,7 @@ use super::walk::{BaseSegment, Finding, Mode, Rev, Walk, WalkResult};
 use super::{SnapshotError, base, body};
 use crate::chain::access::AccessError;
 use crate::chain::writer::WriterKeys;
-use crate::chain::{Chain, ChainError, Round};
+use crate::chain::{Chain, ChainError, Operation};
 use crate::format::{ObjectId, TagKey, TimelineId};
 use crate::proto::{Facts, ObjectRef, SegmentRef, Timeline};
 use commit::{assemble, commit};
@@ -52,7 +52,7 @@ pub async fn take(
     options: &SnapshotOptions,
 ) -> Result<Outcome, SnapshotError> {
     let access = chain.access().clone();
-    let round = Round::begin(access.clock().boot_ms());
+    let operation = Operation::begin(access.clock().boot_ms());
     chain.refresh().await?;
     let started = chain.state().number();
     let timeline_before = options.if_timeline.clone().unwrap_or_else(|| timeline_id(chain));
@@ -87,7 +87,7 @@ pub async fn take(
             keys.recheck(chain).await?;
             let claim = options.claim.as_ref();
             if let Some(summary) =
-                commit(chain, keys, &mut prepared, &timeline, claim, round).await?
+                commit(chain, keys, &mut prepared, &timeline, claim, operation).await?
             {
                 return Ok(Outcome::Committed(Box::new(summary)));
             }

@@ -1,8 +1,8 @@
 //! The uploads of one snapshot: one task each, which gets its bytes from a bounded channel.
 //!
 //! At most `FINISHING` complete objects are still being uploaded beside those that are being built.
-//! If one upload fails, the round fails. The time of each upload is recorded, because uploads older
-//! than an hour are checked again before the commit.
+//! If one upload fails, the backup fails. The time of each upload is recorded, because uploads
+//! older than an hour are checked again before the commit.
 
 use crate::chain::access::Access;
 use crate::chain::rules::RECHECK_AFTER_MS;

@@ -1,7 +1,7 @@
 //! Deletes in a copy what the chain has let go of. What is merely missing in the source stays.
 //!
 //! Nothing is deleted that the source still has. Its prune may keep it on purpose, and the target
-//! may be the source under another address, with the uploads of a running round.
+//! may be the source under another address, with the uploads of a running backup.
 
 use super::CopyReport;
 use crate::chain::{Chain, ChainError};

@@ -7,7 +7,7 @@ use super::types::Summary;
 use crate::chain::draft::Draft;
 use crate::chain::state::object_id;
 use crate::chain::writer::WriterKeys;
-use crate::chain::{Chain, CommitOutcome, Round};
+use crate::chain::{Chain, CommitOutcome, Operation};
 use crate::data::snapshot::walk::{Finding, Target, WalkResult};
 use crate::data::snapshot::{SnapshotError, base, body, rev};
 use crate::format::remarks::with_skew;
@@ -85,7 +85,7 @@ pub(super) async fn commit(
     prepared: &mut Prepared,
     timeline: &Option<Timeline>,
     claim: Option<&Claim>,
-    round: Round,
+    operation: Operation,
 ) -> Result<Option<Summary>, SnapshotError> {
     let access = chain.access().clone();
     let timeline = timeline.clone().or_else(|| chain.head().timeline.clone()).unwrap_or_default();
@@ -139,7 +139,7 @@ pub(super) async fn commit(
     let claim = claim.or(chain.head().claim.as_ref());
     draft.claim =
         Some(claim.filter(|claim| claim.etcd_cluster_id == facts.etcd_cluster_id).cloned());
-    match chain.commit(&draft, round, store_ms).await? {
+    match chain.commit(&draft, operation, store_ms).await? {
         CommitOutcome::Won(number) => {
             keys.mark_committed();
             // If the answer came late, a prune may have forgotten the snapshot already.

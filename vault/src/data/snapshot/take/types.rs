@@ -80,7 +80,7 @@ impl Default for SnapshotOptions {
 pub enum Outcome {
     /// A snapshot was committed.
     Committed(Box<Summary>),
-    /// Another writer committed a snapshot first that is at least as new. The round counts as a
+    /// Another writer committed a snapshot first that is at least as new. The backup counts as a
     /// success.
     Covered {
         /// The number of that snapshot.

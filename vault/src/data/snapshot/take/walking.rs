@@ -143,7 +143,7 @@ pub(super) async fn run(
                 let index = base.index(access, place, &options.damaged).await?;
                 match (&mut task.walk, index) {
                     (Some(walk), Some(index)) => walk.add_index(place, Box::new(index)),
-                    // Without this check the counts would differ later, and the round would fail.
+                    // Without this check the counts would differ later, and the backup would fail.
                     (Some(walk), None) if walk.has_only_differences(place) => {
                         let detail = "a segment whose records were named is lost".to_owned();
                         return Err(SnapshotError::Unfit { detail });

@@ -1,4 +1,4 @@
-//! Writes to a member, backup rounds and their log lines, and restores.
+//! Writes to a member, backups and their log lines, and restores.
 
 use crate::checks::{self, State};
 use holdfast_api::client::Client;
@@ -8,9 +8,9 @@ use holdfast_tests::objects::object;
 use holdfast_tests::site::{CommandOutput, Login, Site};
 use std::path::PathBuf;
 
-/// The log line about a round.
+/// The log line about a backup.
 #[derive(Debug)]
-pub(crate) struct Round {
+pub(crate) struct LoggedBackup {
     pub(crate) uploaded_bytes: u64,
     pub(crate) records: u64,
     pub(crate) hash_equal: bool,
@@ -24,12 +24,12 @@ fn field<'a>(line: &'a str, name: &str) -> &'a str {
     found.unwrap_or_else(|| panic!("no {name} in: {line}"))
 }
 
-impl Round {
-    pub(crate) fn of(output: &CommandOutput) -> Round {
+impl LoggedBackup {
+    pub(crate) fn of(output: &CommandOutput) -> LoggedBackup {
         let line = output.err.lines().find(|line| line.contains("Round complete."));
-        let line = line.unwrap_or_else(|| panic!("no round:\n{}", output.err));
+        let line = line.unwrap_or_else(|| panic!("no backup:\n{}", output.err));
         let number = |name| field(line, name).parse().unwrap();
-        Round {
+        LoggedBackup {
             uploaded_bytes: number("uploaded_bytes"),
             records: number("records"),
             hash_equal: field(line, "hash_equal") == "Some(true)",
@@ -99,8 +99,8 @@ pub(crate) fn another_agent(site: &Site, etcd: &Etcd, name: &str, endpoint: &str
     path
 }
 
-/// Runs one round with this configuration. It may fail.
-pub(crate) async fn one_round(site: &Site, config: &std::path::Path) -> CommandOutput {
+/// Runs one backup with this configuration. It may fail.
+pub(crate) async fn one_backup(site: &Site, config: &std::path::Path) -> CommandOutput {
     let config = config.display().to_string();
     site.run(&["agent", "--once", "--config", &config]).await
 }
