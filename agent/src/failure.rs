@@ -62,7 +62,7 @@ fn of_store(error: &StoreError) -> Option<Failure> {
 
 fn of_format(error: &FormatError) -> Option<Failure> {
     match error {
-        FormatError::MissingSeed { .. } => Some(Failure::WrongKey),
+        FormatError::MissingSealingKey { .. } => Some(Failure::WrongKey),
         _ => error.is_damage().then_some(Failure::Damaged),
     }
 }
@@ -92,7 +92,7 @@ fn of_access(error: &AccessError) -> Option<Failure> {
         }
         AccessError::Locked { .. } | AccessError::Service { .. } => Some(Failure::WrongKey),
         AccessError::WrapMismatch { .. }
-        | AccessError::BadSeedId
+        | AccessError::BadSealingKeyId
         | AccessError::NoWrap { .. }
         | AccessError::WrapsGone { .. } => Some(Failure::Damaged),
     }

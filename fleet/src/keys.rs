@@ -160,10 +160,10 @@ impl Keys {
             });
             file = next.ok_or_else(|| locked(&errors))?;
         };
-        let lacking = file.lacking_seeds(&opened.vault);
+        let lacking = file.lacking_sealing_keys(&opened.vault);
         let others = self.files.iter().filter(|_| lacking > 0);
-        let best = others.min_by_key(|other| other.lacking_seeds(&opened.vault));
-        match best.filter(|best| best.lacking_seeds(&opened.vault) < lacking) {
+        let best = others.min_by_key(|other| other.lacking_sealing_keys(&opened.vault));
+        match best.filter(|best| best.lacking_sealing_keys(&opened.vault) < lacking) {
             Some(best) => Ok(best.open(location).await.unwrap_or(opened)),
             None => Ok(opened),
         }
@@ -177,7 +177,7 @@ fn locked(errors: &[(String, WrapError)]) -> anyhow::Error {
             WrapError::NoProvider { needed, .. } | WrapError::WrongKey { needed, .. } => {
                 needed.to_string()
             }
-            WrapError::UnencryptedSeed { .. } => "--unsealed".to_owned(),
+            WrapError::UnencryptedSealingKey { .. } => "--unsealed".to_owned(),
             other => return anyhow!("{other}"),
         });
     }
@@ -222,7 +222,7 @@ impl KeyFile {
                 let id = needed.key_id.as_deref().unwrap_or_default();
                 self.has(needed.kind.as_str(), &needed.name, id)
             }
-            WrapError::UnencryptedSeed { .. } => self.providers.unsealed(),
+            WrapError::UnencryptedSealingKey { .. } => self.providers.unsealed(),
             _ => false,
         }
     }
@@ -235,9 +235,9 @@ impl KeyFile {
         })
     }
 
-    fn lacking_seeds(&self, vault: &Vault) -> usize {
-        let lacking = vault.head().seeds.iter().filter(|seed| {
-            let mut wraps = seed.wraps.iter();
+    fn lacking_sealing_keys(&self, vault: &Vault) -> usize {
+        let lacking = vault.head().sealing_keys.iter().filter(|key| {
+            let mut wraps = key.wraps.iter();
             !wraps.any(|wrap| self.has(&wrap.provider_kind, &wrap.provider_name, &wrap.key_id))
         });
         lacking.count()

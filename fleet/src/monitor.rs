@@ -335,7 +335,7 @@ impl Fleet {
         }
         vault.cluster_name().clone_into(&mut copy.name);
         (copy.fingerprint, copy.witness) = (Some(vault.fingerprint()), Some(vault.witness()));
-        let wraps = vault.head().seeds.iter().flat_map(|seed| &seed.wraps);
+        let wraps = vault.head().sealing_keys.iter().flat_map(|key| &key.wraps);
         let names = wraps.map(|it| [&it.provider_kind, &it.provider_name, &it.key_id]);
         copy.wraps.extend(names.map(|name| name.map(String::clone)));
         Ok(Reading::check(&vault, store.clone(), now_ms, self.timings.max_age).await)

@@ -1,11 +1,11 @@
-//! Selects the configured key that wraps a seed, and the one that may open a wrap. The order of
-//! keys works as in a Kubernetes EncryptionConfiguration.
+//! Selects the configured key that wraps a sealing key, and the one that may open a wrap. The order
+//! of keys works as in a Kubernetes EncryptionConfiguration.
 //!
-//! - The first configured key wraps new seeds. All configured keys are used for reading.
+//! - The first configured key wraps new sealing keys. All configured keys are used for reading.
 //! - A wrap names its provider's kind, name and key. Only that key is tried, wherever it is in the
 //!   list. So the order can change, a migration works as in Kubernetes, and a store cannot make us
-//!   use seeds that were wrapped with an old or stolen key.
-//! - Unsealed seeds are neither written nor read unless both conditions of [`Consents`] are met.
+//!   use sealing keys that were wrapped with an old or stolen key.
+//! - Unsealed keys are neither written nor read unless both conditions of [`Consents`] are met.
 
 /// A configured key, or the key that a wrap names. `K` is the kind of provider. `M` distinguishes
 /// keys with the same name, for example by a key id with a check value.
@@ -31,7 +31,7 @@ pub enum KeyMatch {
     NotConfigured,
 }
 
-/// The two conditions for unsealed seeds. Both have to be met.
+/// The two conditions for unsealed keys. Both have to be met.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Consents {
     /// The vault was created without sealing, according to its root and its chain.
@@ -41,7 +41,7 @@ pub struct Consents {
 }
 
 impl Consents {
-    /// Whether unsealed seeds are allowed.
+    /// Whether unsealed keys are allowed.
     pub fn allow_clear(self) -> bool {
         self.vault_unsealed && self.sealing_none
     }

@@ -8,10 +8,10 @@
 //!   Only condemned objects are swept.
 //! - The grace period is the configured one (default 72 h) or twice the longest restore measured so
 //!   far, whichever is longer.
-//! - Deletions are ordered: log, segments, spills, bodies, chain objects, reports, seeds, commits.
-//!   A crash in between leaves garbage, but never a reference to a missing object.
-//! - A seed is deleted only if no existing object or commit names it, no writer uses it, and it is
-//!   a week old.
+//! - Deletions are ordered: log, segments, spills, bodies, chain objects, reports, sealing keys,
+//!   commits. A crash in between leaves garbage, but never a reference to a missing object.
+//! - A sealing key is deleted only if no existing object or commit names it, no writer uses it, and
+//!   it is a week old.
 //! - Commits are deleted only from the oldest on, below the floor that the head already has. The
 //!   floor never passes the newest 256 commits, commits younger than 7 days, or the newest ledger.
 //! - `now` is the earlier clock. If the clocks are more than ten minutes apart, nothing is
@@ -30,14 +30,14 @@ use crate::duration::millis;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The id of an object or a seed: 16 random bytes.
+/// The id of an object or a sealing key: 16 random bytes.
 pub type Id = [u8; 16];
 
 /// The default grace period.
 pub const GRACE: Duration = Duration::from_secs(72 * 3_600);
-/// Seeds younger than this are kept, since a writer may have sealed data with them and not
-/// committed yet. A backup takes six hours at most, so none loses its seed in the middle.
-pub const KEPT_SEEDS_MS: i64 = 7 * 86_400_000;
+/// Sealing keys younger than this are kept, since a writer may have sealed data with them and not
+/// committed yet. A backup takes six hours at most, so none loses its data key in the middle.
+pub const KEPT_KEYS_MS: i64 = 7 * 86_400_000;
 
 /// Kinds of objects, in the order in which they are swept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,13 +79,13 @@ pub struct ObjectFact {
     pub condemned_ms: Option<i64>,
     /// The store does not allow deleting it before this time.
     pub locked_until_ms: Option<i64>,
-    /// The seeds that it is sealed with.
-    pub seeds: Vec<Id>,
+    /// The keys that it is sealed with.
+    pub sealing_keys: Vec<Id>,
 }
 
-/// Facts about one seed.
+/// Facts about one sealing key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SeedAge {
+pub struct SealingKeyAge {
     /// Its id.
     pub id: Id,
     /// The time of its creation.
@@ -110,10 +110,10 @@ pub struct ChainFacts<'a> {
     pub kept: &'a [u64],
     /// Holds.
     pub holds: &'a [Hold],
-    /// All existing objects except commits and seeds.
+    /// All existing objects except commits and sealing keys.
     pub objects: &'a [ObjectFact],
-    /// Seeds of the chain.
-    pub seeds: &'a [SeedAge],
+    /// Sealing keys of the chain.
+    pub sealing_keys: &'a [SealingKeyAge],
     /// Existing commits, including those below the floor.
     pub commits: &'a [CommitFact],
     /// The floor in the head: the lowest commit number that has to exist.
@@ -166,8 +166,8 @@ pub struct Condemned {
 pub enum Target {
     /// An object.
     Object(ObjectKind, Id),
-    /// A seed's wraps.
-    Seed(Id),
+    /// A sealing key's wraps.
+    SealingKey(Id),
     /// A commit.
     Commit(u64),
 }
@@ -231,7 +231,7 @@ pub fn plan(chain: ChainFacts<'_>, grace: Grace, clocks: Clocks) -> PrunePlan {
     }
     let going: BTreeSet<Target> = plan.sweep.iter().map(|swept| swept.target).collect();
     assert!(going.len() == plan.sweep.len(), "an object is listed twice");
-    plan.sweep.extend(seeds(chain, now_ms));
+    plan.sweep.extend(sealing_keys(chain, now_ms));
     plan.sweep.extend(commits(chain));
     plan.sweep.sort_by_key(|swept| swept.target);
     plan.floor = next_floor(&chain, now_ms);
@@ -305,21 +305,22 @@ impl NeededSnapshots {
     }
 }
 
-/// Seeds that no object or commit names. Objects that are deleted in the same plan still count.
-fn seeds(chain: ChainFacts<'_>, now_ms: i64) -> Vec<Swept> {
-    let by_objects = chain.objects.iter().flat_map(|object| object.seeds.iter().copied());
-    let by_commits = chain.commits.iter().map(|commit| commit.index_seed);
+/// Sealing keys that no object or commit names. Objects that are deleted in the same plan still
+/// count.
+fn sealing_keys(chain: ChainFacts<'_>, now_ms: i64) -> Vec<Swept> {
+    let by_objects = chain.objects.iter().flat_map(|object| object.sealing_keys.iter().copied());
+    let by_commits = chain.commits.iter().map(|commit| commit.index_key);
     let named: BTreeSet<Id> = by_objects.chain(by_commits).collect();
-    let goes = |seed: &&SeedAge| {
-        let old = now_ms.saturating_sub(seed.created_ms) >= KEPT_SEEDS_MS;
-        !seed.in_use && old && !named.contains(&seed.id)
+    let goes = |key: &&SealingKeyAge| {
+        let old = now_ms.saturating_sub(key.created_ms) >= KEPT_KEYS_MS;
+        !key.in_use && old && !named.contains(&key.id)
     };
-    let swept = |seed: &SeedAge| Swept {
-        target: Target::Seed(seed.id),
+    let swept = |key: &SealingKeyAge| Swept {
+        target: Target::SealingKey(key.id),
         sealed_bytes: 0,
         reason: SweepReason::NothingNames,
     };
-    chain.seeds.iter().filter(goes).map(swept).collect()
+    chain.sealing_keys.iter().filter(goes).map(swept).collect()
 }
 
 /// Commits below the floor in the head.

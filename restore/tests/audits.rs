@@ -181,7 +181,7 @@ async fn one_wrong_clock_removes_no_report_and_two_remove_few() {
 async fn reports_outlive_their_snapshot_and_reach_a_replica() {
     let mut site = Site::new().await;
     site.drill_daily(70).await;
-    site.vault.rotate_index_seed().await.unwrap();
+    site.vault.rotate_index_key().await.unwrap();
     let newest = store(&mut site.vault, &FileSource::of_revision(3)).await;
     // Retention keeps the newest snapshot that was drilled.
     site.drill_daily(1).await;

@@ -16,8 +16,8 @@ use holdfast_restore::fetch::candidate;
 use holdfast_restore::readiness::Findings;
 use holdfast_restore::select::Selected;
 use holdfast_vault::agents;
-use holdfast_vault::format::SeedId;
-use holdfast_vault::proto::{self, ObjectKind, SeedKind};
+use holdfast_vault::format::SealingKeyId;
+use holdfast_vault::proto::{self, ObjectKind, SealingKeyKind};
 use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
 use holdfast_vault::vault::Vault;
 
@@ -139,11 +139,11 @@ async fn drill_report_names_the_keys_but_no_secret() {
     assert_eq!(stored.0.opened_by, report.opened_by);
 
     let text = format!("{report}\n{}", serde_json::to_string(&report).unwrap());
-    for kind in [SeedKind::Data, SeedKind::Index] {
-        let seeds = vault.head().seeds.iter().filter(|seed| seed.kind() == kind);
-        for seed in seeds {
-            let id = SeedId::from_bytes(&seed.seed_id).unwrap();
-            let wrap = &seed.wraps[0];
+    for kind in [SealingKeyKind::Data, SealingKeyKind::Index] {
+        let sealing_keys = vault.head().sealing_keys.iter().filter(|key| key.kind() == kind);
+        for key in sealing_keys {
+            let id = SealingKeyId::from_bytes(&key.id).unwrap();
+            let wrap = &key.wraps[0];
             assert_eq!(wrap.provider_name, "test");
             let by = format!("seed {id} by aesgcm \"test\" with key id {:?}", wrap.key_id);
             assert!(report.opened_by.iter().any(|one| one.contains(&by)), "{by}: {text}");
@@ -185,20 +185,20 @@ async fn damaged_object_fails_at_l1_and_missing_object_at_l0() {
     assert!(report.passed(), "repaired: {report}");
 }
 
-/// All objects exist and have the right digests, but the wrapped keys of the data seed are missing.
+/// All objects exist and have the right digests, but the wrapped keys of the data key are missing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn missing_data_key_fails_at_l2() {
     let fixture = Fixture::new().await;
     let server = program("etcd", any_etcd());
-    let seeds = fixture.objects("keys");
+    let sealing_keys = fixture.objects("keys");
     let mut refused = 0;
-    for wrap in &seeds {
+    for wrap in &sealing_keys {
         let sealed = fs::read(wrap).unwrap();
         let copy = PathBuf::from(wrap.to_str().unwrap().replace("/keys/", "/keys2/"));
         assert_eq!(fs::read(&copy).unwrap(), sealed);
         fs::remove_file(wrap).unwrap();
         fs::remove_file(&copy).unwrap();
-        // Without the index seed the vault cannot be opened at all.
+        // Without the index key the vault cannot be opened at all.
         if let Ok(mut vault) = reopen(&fixture.root.path().join("vault")).await {
             let request = fixture.request(fixture.number, &server);
             let report = Outcome::new(false).take(drill(&mut vault, &request).await.unwrap());
@@ -210,7 +210,11 @@ async fn missing_data_key_fails_at_l2() {
         fs::write(wrap, &sealed).unwrap();
         fs::write(copy, sealed).unwrap();
     }
-    assert_eq!((refused, seeds.len()), (1, 2), "one seed for data, one for indexes: {seeds:?}");
+    assert_eq!(
+        (refused, sealing_keys.len()),
+        (1, 2),
+        "a data key and an index key: {sealing_keys:?}"
+    );
     let mut vault = reopen(&fixture.root.path().join("vault")).await.unwrap();
     let report = fixture.drill(&mut vault, fixture.number, &server).await;
     assert!(report.passed(), "repaired: {report}");

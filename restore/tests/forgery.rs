@@ -24,7 +24,7 @@ use crate::peers::free_ports;
 use crate::restores::restored;
 use crate::sources::{FileSource, store};
 
-/// Without encryption, the wraps contain the plain seeds.
+/// Without encryption, the wraps contain the plain keys.
 const CONFIG: &str = "
 apiVersion: apiserver.config.k8s.io/v1
 kind: EncryptionConfiguration
@@ -84,12 +84,12 @@ struct Seal {
 
 impl Seal {
     /// `how`: class, last, codec, plain length. The part is the first of its class.
-    fn new(header: &[u8], class: &str, seed: &[u8], how: (u8, u8, u8, u64)) -> Seal {
+    fn new(header: &[u8], class: &str, sealing_key: &[u8], how: (u8, u8, u8, u64)) -> Seal {
         let mut zeroed = header.to_vec();
         zeroed[144..208].fill(0);
         let mut key = [0; 64];
         let info = [b"holdfast/1/", class.as_bytes(), &zeroed].concat();
-        Hkdf::<Sha256>::from_prk(seed).unwrap().expand(&info, &mut key).unwrap();
+        Hkdf::<Sha256>::from_prk(sealing_key).unwrap().expand(&info, &mut key).unwrap();
         let key: [u8; 32] = key[..32].try_into().unwrap();
         let (class, last, codec, plain) = how;
         let mut nonce = [0; 12];
@@ -112,9 +112,9 @@ impl Seal {
 /// Old digests and the new ones that replace them.
 type Changed = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// Rewrites objects, encrypted with the vault's own seeds.
+/// Rewrites objects, encrypted with the vault's own sealing keys.
 struct Forger {
-    seeds: BTreeMap<Vec<u8>, Vec<u8>>,
+    sealing_keys: BTreeMap<Vec<u8>, Vec<u8>>,
     changed: Changed,
 }
 
@@ -122,8 +122,9 @@ impl Forger {
     fn new(folder: &Path) -> Forger {
         let wraps = files(folder, "keys").into_iter();
         let wraps = wraps.map(|path| decode_wrap(&fs::read(path).unwrap()).unwrap());
-        let seeds = wraps.map(|wrap| (wrap.seed_id.to_vec(), wrap.sealed_seed.to_vec())).collect();
-        Forger { seeds, changed: Changed::new() }
+        let sealing_keys =
+            wraps.map(|wrap| (wrap.sealing_key_id.to_vec(), wrap.sealed_key.to_vec())).collect();
+        Forger { sealing_keys, changed: Changed::new() }
     }
 
     /// Replaces the changed digests in the index section and in the trailer.
@@ -134,7 +135,7 @@ impl Forger {
         let place = usize::try_from(offset).unwrap()..end;
         let (header, sealed) = (bytes[..HEADER].to_vec(), bytes[place.clone()].to_vec());
         let how = (4, 1, 0, (sealed.len() - TAG) as u64);
-        let seal = Seal::new(&header, "index", &self.seeds[&header[96..112]], how);
+        let seal = Seal::new(&header, "index", &self.sealing_keys[&header[96..112]], how);
         let mut plain = seal.open(&sealed);
         for (old, new) in &self.changed {
             let last = plain.len().saturating_sub(old.len());
@@ -161,7 +162,8 @@ impl Forger {
         let offset = u64::from_le_bytes(bytes[end..end + 8].try_into().unwrap());
         let (header, sealed) = (&bytes[..HEADER], &bytes[usize::try_from(offset).unwrap()..end]);
         let how = (4, 1, 0, (sealed.len() - TAG) as u64);
-        let index = Seal::new(header, "index", &self.seeds[&header[96..112]], how).open(sealed);
+        let index =
+            Seal::new(header, "index", &self.sealing_keys[&header[96..112]], how).open(sealed);
         let mut at = 8;
         let frames = varint(&index, &mut at);
         let (class, codec) = (index[at], index[at + 1]);
@@ -169,7 +171,7 @@ impl Forger {
         let (stored, plain) = (varint(&index, &mut at), varint(&index, &mut at));
         assert_eq!(codec, 1, "the frame is compressed");
         let how = (class, u8::from(frames == 1), codec, plain as u64);
-        let seal = Seal::new(header, "data", &self.seeds[&header[80..96]], how);
+        let seal = Seal::new(header, "data", &self.sealing_keys[&header[80..96]], how);
         let place = HEADER..HEADER + stored;
         let mut frame = seal.open(&bytes[place.clone()]);
         frame[..4].fill(0);

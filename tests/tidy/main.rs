@@ -147,6 +147,19 @@ fn the_code_has_the_words_of_the_manual() {
             && source.product().contains(line)
     });
     none("the word is backup", &found);
+
+    // Random generators have seeds. `seed` is also a field of the log, and a part of a flag.
+    let random = ["vault/src/store", "vault/src/format/entropy"];
+    let found = lines_that(&sources(), |source, line| {
+        let words = words_of(&code_of(line).replace("new_index_seed", "").replace("seed = %", ""));
+        let has = |names: &[&str]| names.iter().any(|name| words.contains(name));
+        let has_only_keys = !source.is_test
+            && ["", "fleet", "vault"].contains(&source.krate.as_str())
+            && !random.iter().any(|start| source.name.starts_with(start));
+        has(&[" data seed", " index seed", " seed id ", " seed kind "])
+            || has_only_keys && has(&[" seed ", " seeds "])
+    });
+    none("the words are data key, index key and sealing key", &found);
 }
 
 /// A line without its strings and its comment.

@@ -54,7 +54,7 @@ pub enum ChainError {
         /// What is wrong with it.
         detail: String,
     },
-    /// A seed cannot be opened.
+    /// A sealing key cannot be opened.
     #[error(transparent)]
     Keys(#[from] AccessError),
     /// A commit breaks a rule of the chain.
@@ -166,7 +166,7 @@ pub enum ChainError {
          they restart. It continues when the oldest part has expired"
     )]
     TooManyEpochs,
-    /// No index seed to seal a commit with: the vault was opened for reading only.
+    /// No index key to seal a commit with: the vault was opened for reading only.
     #[error("the commit cannot be sealed: no index key is open")]
     ReadOnly,
     /// A newer version wrote the head and forbids older versions to write after it.

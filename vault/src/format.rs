@@ -5,7 +5,8 @@
 //! randomness are passed as arguments ([`Entropy`]). Damaged input of any kind neither panics nor
 //! makes a reader allocate more than a small multiple of the object's size.
 //!
-//! [`keys`] has the seeds that seal the objects, and the providers that open the seeds.
+//! [`keys`] has the data keys and index keys that seal the objects, and the providers that open
+//! them.
 
 mod background_hash;
 mod bitmap;
@@ -56,8 +57,8 @@ pub(crate) use frame::MAX_FRAME_BYTES;
 pub use frame::{Bound, Codec, FrameBuffer, FrameClass, FrameEntry, FrameOpener};
 pub use header::{FORMAT, HEADER_BYTES, Header};
 pub use ids::{
-    ClusterId, HoldId, ObjectId, ReportId, SeedId, StoreId, TimelineId, VaultId, WrapId, WriterId,
-    hex,
+    ClusterId, HoldId, ObjectId, ReportId, SealingKeyId, StoreId, TimelineId, VaultId, WrapId,
+    WriterId, hex,
 };
 pub use key_index::ChangedKeys;
 pub(crate) use key_index::{BLOCK_OBJECTS, block_bit};

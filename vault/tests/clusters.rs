@@ -1,4 +1,4 @@
-//! Several clusters in one vault. Each has its own chain and seeds, and none is mistaken for
+//! Several clusters in one vault. Each has its own chain and sealing keys, and none is mistaken for
 //! another.
 
 use crate::support::{Etcd, Plain, memory, options, over, providers, read_inline, snapshot};
@@ -22,7 +22,7 @@ async fn take(vault: &mut Vault, key: &str) -> (u64, Vec<Plain>) {
 }
 
 #[tokio::test]
-async fn clusters_of_one_vault_have_separate_chains_and_seeds() {
+async fn clusters_of_one_vault_have_separate_chains_and_sealing_keys() {
     let inner = memory();
     let mut prod = Vault::init(over(inner.clone()), named(1, "prod")).await.unwrap();
     let again = Vault::init(over(inner.clone()), options(2)).await.unwrap_err();
@@ -33,7 +33,7 @@ async fn clusters_of_one_vault_have_separate_chains_and_seeds() {
     assert_ne!(prod.fingerprint(), edge.fingerprint());
     assert_ne!(prod.access().cluster(), edge.access().cluster());
     assert_ne!(prod.head().tag_key, edge.head().tag_key);
-    assert_ne!(prod.head().seeds, edge.head().seeds);
+    assert_ne!(prod.head().sealing_keys, edge.head().sealing_keys);
 
     let (prod_number, prod_records) = take(&mut prod, "p").await;
     let (edge_number, edge_records) = take(&mut edge, "e").await;

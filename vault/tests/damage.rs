@@ -81,7 +81,7 @@ async fn is_named(inner: &Arc<InMemory>, witness: &Witness, name: &str) -> Resul
             }
         },
     };
-    // A missing wrap is reported by its seed, a missing commit by its number.
+    // A missing wrap is reported by its sealing key, a missing commit by its number.
     let mut parts = name.rsplit('/');
     let leaf = parts.next().unwrap().trim_start_matches('0');
     let folder = parts.next().unwrap_or_default();
@@ -153,8 +153,8 @@ fn kind(name: &str) -> &str {
     name.split('/').nth(2).unwrap_or(name)
 }
 
-/// Also where the header is not encrypted (suite, feature bits, seed id), a flipped bit must be
-/// reported as damage, not as "a newer version is needed" or a missing wrap.
+/// Also where the header is not encrypted (suite, feature bits, sealing key id), a flipped bit must
+/// be reported as damage, not as "a newer version is needed" or a missing wrap.
 #[test]
 fn a_flipped_byte_anywhere_is_reported_with_the_objects_name() {
     let (objects, witness) = small_vault(false);

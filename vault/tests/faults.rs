@@ -187,9 +187,9 @@ async fn after_a_rewrap_the_new_key_alone_opens_the_vault() {
     assert_eq!(vault.rewrap().await.unwrap().rewrapped, 0);
     let uses = vault.key_uses().await.unwrap();
     let old = uses.iter().find(|line| line.provider_name == "key1").unwrap();
-    assert_eq!((old.seeds, old.current), (0, false));
+    assert_eq!((old.sealing_keys, old.current), (0, false));
     assert!(old.condemned_wraps >= 2);
-    vault.rotate_index_seed().await.unwrap();
+    vault.rotate_index_key().await.unwrap();
     let mut vault = Vault::open(over(inner.clone()), with(&only_new)).await.unwrap();
     let number = vault.snapshots()[0].number;
     assert_eq!(read_inline(&mut vault, number).await.unwrap().0, etcds()[1].plain());

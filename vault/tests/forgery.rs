@@ -78,7 +78,7 @@ async fn only_the_full_fingerprint_refuses_a_forged_vault_that_the_paper_key_ope
 }
 
 #[tokio::test]
-async fn a_log_object_or_status_under_a_seed_that_no_commit_lists_is_refused() {
+async fn a_log_object_or_status_under_a_sealing_key_that_no_commit_lists_is_refused() {
     let [(own, vault), (forged, forger)] = owners_and_forgers().await;
     let (epoch, fingerprint) = (vault.head().epoch, Some(vault.fingerprint()));
     let honest = open_by_paper(&own, fingerprint.clone()).await.unwrap();
@@ -92,13 +92,13 @@ async fn a_log_object_or_status_under_a_seed_that_no_commit_lists_is_refused() {
         }
     }
     let opened = open_by_paper(&own, fingerprint).await.unwrap();
-    let seed = forger.access().sealing_seed().unwrap().seed().id();
-    // The second time, the seed is open already.
+    let key = forger.access().current_index_key().unwrap().sealing_key().id();
+    // The second time, the sealing key is open already.
     for _ in 0..2 {
         let error = opened.access().read_log(epoch, 1).await.err().unwrap();
         assert!(matches!(error, ChainError::Keys(AccessError::NoWrap { .. })), "{error}");
         assert_eq!(opened.read_status().await.known(), None);
-        opened.access().ensure_seed(seed).await.unwrap();
+        opened.access().ensure_key(key).await.unwrap();
     }
 }
 

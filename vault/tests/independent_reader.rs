@@ -12,7 +12,7 @@ mod wire;
 
 use hmac::{Hmac, KeyInit, Mac};
 use roaring::RoaringBitmap;
-use sealed::{Object, Provider, Seeds, expand, hex, seeds, sha256};
+use sealed::{Object, Provider, SealingKeys, expand, hex, sealing_keys, sha256};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -33,7 +33,7 @@ fn provider(vault: &str) -> Provider {
 
 struct Cluster {
     folder: PathBuf,
-    seeds: Seeds,
+    sealing_keys: SealingKeys,
     root: Message,
 }
 
@@ -60,7 +60,7 @@ impl Cluster {
         let bytes = self.read(folder[usize::from(kind)], &reference.bytes(2));
         assert_eq!(bytes.len() as u64, reference.number(3));
         assert_eq!(sha256(&bytes)[..], reference.bytes(4));
-        let object = Object::open(bytes, kind, &self.seeds);
+        let object = Object::open(bytes, kind, &self.sealing_keys);
         assert_eq!(object.header[64..80], reference.bytes(2));
         object
     }
@@ -69,7 +69,7 @@ impl Cluster {
         let name = self.folder.join(format!("commit/0/{number:020}"));
         let bytes = std::fs::read(name).unwrap();
         let digest = sha256(&bytes);
-        let object = Object::open(bytes, 3, &self.seeds);
+        let object = Object::open(bytes, 3, &self.sealing_keys);
         let commit = Message::parse(&Message::parse(&object.payload).bytes(1));
         assert_eq!((commit.number(1), commit.number(2)), (0, number));
         assert_eq!(commit.bytes(9), object.header[64..80], "the attempt id is the object's id");
@@ -139,7 +139,7 @@ impl Cluster {
         assert_eq!(live.len(), reference.number(11));
         let (mut index, mut ordinal, mut alive) = (&object.payload[..], 0, Vec::new());
         for frame in 0..object.frames.len() {
-            let plain = object.frame(frame, &self.seeds);
+            let plain = object.frame(frame, &self.sealing_keys);
             let (mut records, mut main) = (&plain[..], 0);
             let (first, sub) = (number(&mut index), number(&mut index));
             let last = (number(&mut index), number(&mut index));
@@ -181,8 +181,9 @@ impl Cluster {
             None => (body, usize::try_from(bucket.number(4)).unwrap()),
         };
         let count = usize::try_from(bucket.number(5)).unwrap();
-        let plain: Vec<u8> =
-            (first..first + count).flat_map(|frame| object.frame(frame, &self.seeds)).collect();
+        let plain: Vec<u8> = (first..first + count)
+            .flat_map(|frame| object.frame(frame, &self.sealing_keys))
+            .collect();
         assert_eq!(sha256(&plain)[..], bucket.bytes(7));
         let (mut rest, mut entries) = (&plain[..], Vec::new());
         while !rest.is_empty() {
@@ -199,7 +200,7 @@ impl Cluster {
             (bytes.len() as u64, &sha256(&bytes)[..]),
             (entry.number(3), &entry.bytes(4)[..])
         );
-        let object = Object::open(bytes, 2, &self.seeds);
+        let object = Object::open(bytes, 2, &self.sealing_keys);
         let body = Message::parse(&object.payload);
         let number = entry.number(1);
         assert_eq!(body.number(4) + 1, number, "a body is valid in one commit only");
@@ -264,8 +265,8 @@ fn read_vault(folder: &Path, name: &str) -> String {
     let mut clusters = std::fs::read_dir(folder.join("c")).unwrap();
     let cluster = clusters.next().unwrap().unwrap().path();
     assert!(clusters.next().is_none());
-    let seeds = seeds(&cluster, &provider(name));
-    let cluster = Cluster { folder: cluster, seeds, root };
+    let sealing_keys = sealing_keys(&cluster, &provider(name));
+    let cluster = Cluster { folder: cluster, sealing_keys, root };
     let head = cluster.head();
     let lives = cluster.intervals(&head);
     let mut text = format!(
@@ -284,7 +285,8 @@ fn read_vault(folder: &Path, name: &str) -> String {
         write!(text, "{}", cluster.snapshot(&entry, &lives)).unwrap();
     }
     for version in head.message(36).messages(1).iter().rev() {
-        let node = Message::parse(&cluster.object(&version.message(2)).frame(0, &cluster.seeds));
+        let node =
+            Message::parse(&cluster.object(&version.message(2)).frame(0, &cluster.sealing_keys));
         let [name, content] = [node.bytes(1), node.message(3).bytes(7)];
         writeln!(text, "files {} {}", name.escape_ascii(), content.escape_ascii()).unwrap();
     }

@@ -26,13 +26,13 @@ async fn old_files_of_crashed_uploads_are_deleted_with_the_orphans() {
     vault.snapshot(etcd.source(), &SnapshotOptions::default()).await.unwrap();
 
     let cluster = folder.path().join(vault.access().names().folder());
-    let seed = std::fs::read_dir(cluster.join("keys")).unwrap().next().unwrap().unwrap().path();
+    let key = std::fs::read_dir(cluster.join("keys")).unwrap().next().unwrap().unwrap().path();
     let old = [
         folder.path().join("vault#1"),
         cluster.join("hint#2"),
         cluster.join("seg/0102030405060708090a0b0c0d0e0f10#1"),
         cluster.join("commit/0/00000000000000000003#12"),
-        seed.join("0102030405060708090a0b0c0d0e0f10#3"),
+        key.join("0102030405060708090a0b0c0d0e0f10#3"),
     ];
     let young = cluster.join("body/0102030405060708090a0b0c0d0e0f10#1");
     let strange = [cluster.join("seg/notes#today"), folder.path().join("#1")];

@@ -301,7 +301,7 @@ async fn the_window_stays_restorable_and_the_rest_expires() {
         }
         small_snapshot(&mut vault, &etcd).await;
         vault.prune(&prune_all_but_newest(Duration::ZERO)).await.unwrap();
-        // Opened anew, so that the log's seeds must still have their wraps.
+        // Opened anew, so that the log's data keys must still have their wraps.
         let reader = Vault::open(over(inner.clone()), open(2)).await.unwrap();
         let expected = between(&etcd, 5 + 2 * (day - 10).max(0), 55);
         assert_eq!(follow(&reader, Until::End).await.1, expected, "day {day}");
@@ -354,7 +354,7 @@ async fn an_epoch_without_its_wraps_counts_as_lost_and_breaks_no_snapshot() {
         delete(&inner, wrap).await;
     }
     let (tail, _) = follow(&vault, Until::End).await;
-    assert_eq!(tail.through, 5, "although this process has the seed");
+    assert_eq!(tail.through, 5, "although this process has the data key");
     assert!(tail.obstacle.unwrap().to_string().contains("wrapped keys"));
     let report = vault.check(&check_all()).await.unwrap();
     assert_eq!((report.sound.len(), report.findings.is_empty()), (1, false));

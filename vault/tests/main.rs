@@ -21,7 +21,7 @@ mod leftovers;
 mod log;
 mod long_reads;
 mod losses;
-mod lost_seeds;
+mod lost_keys;
 mod manual_prunes;
 mod node_files;
 mod nodes;

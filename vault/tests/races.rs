@@ -130,8 +130,8 @@ fn share(next: &AtomicU64, end: u64, failed: &Mutex<Vec<u64>>) -> Sums {
 /// - An agent that runs during a rewrap must not bring back the old wraps with its next commit.
 /// - A request may be delayed for longer than orphans are kept. Its commit would name deleted
 ///   objects.
-/// - A new index seed must not be used if the commit that names it failed.
-/// - An outdated listing must not make a prune skip a commit, nor make a seed count as lost.
+/// - A new index key must not be used if the commit that names it failed.
+/// - An outdated listing must not make a prune skip a commit, nor make a key count as lost.
 #[test]
 fn random_schedules_of_writers_and_prunes_keep_all_invariants() {
     let (count, first) = (setting("HOLDFAST_RACES", 3000), setting("HOLDFAST_RACES_SEED", 1));

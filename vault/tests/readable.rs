@@ -68,7 +68,7 @@ async fn lose_all(inner: &Inner, part: &str) {
 
 async fn old_key_needs(vault: &Vault) -> usize {
     let needs = vault.key_needs().await.unwrap();
-    needs.iter().filter(|key| !key.current).map(|key| key.seeds).sum()
+    needs.iter().filter(|key| !key.current).map(|key| key.sealing_keys).sum()
 }
 
 #[tokio::test]
@@ -85,11 +85,11 @@ async fn a_new_first_key_opens_everything_and_only_a_rewrap_retires_the_old_one(
     let mut vault = open(&inner, keys("ba")).await;
     assert_eq!((vault.old_key_problem().await, old_key_needs(&vault).await), (None, 0));
     assert_opens(&inner, keys("b"), &etcd).await;
-    assert!(vault.head().seeds.iter().all(|seed| seed.condemned_wraps.is_empty()));
+    assert!(vault.head().sealing_keys.iter().all(|key| key.condemned_wraps.is_empty()));
     assert_opens(&inner, keys("a"), &etcd).await;
 
     assert_eq!(vault.rewrap().await.unwrap().rewrapped, 2);
-    let wraps = Vec::from_iter(vault.head().seeds.iter().flat_map(|seed| &seed.wraps));
+    let wraps = Vec::from_iter(vault.head().sealing_keys.iter().flat_map(|key| &key.wraps));
     assert!(wraps.len() == 2 && wraps.iter().all(|wrap| wrap.provider_name == "b"), "{wraps:?}");
 }
 
@@ -158,12 +158,12 @@ async fn records_under_a_removed_key_are_stored_again_and_do_not_count_as_lost()
     assert!(summary.findings.is_empty(), "{:?}", summary.findings);
     assert_opens(&inner, keys("b"), &etcd).await;
 
-    // A seed that the process holds needs no key.
+    // A sealing key that the process holds needs no key.
     assert_eq!(vault.ensure_readable(&other.access().keyring()).await.unwrap().wrapped, 1);
     read_inline(&mut open(&inner, keys("b")).await, theirs).await.unwrap();
 }
 
-/// Why the key `a` does not open a seed.
+/// Why the key `a` does not open a sealing key.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Cause {
     OtherKey,
@@ -179,14 +179,14 @@ async fn a_snapshot_that_does_not_open_neither_counts_for_retention_nor_goes_ear
         let (inner, first, mut etcd) = backed_up(keys("a")).await;
         let readable = first.snapshots()[0].number;
         let mut known = names(&inner, "/keys").await;
-        etcd.put("under another seed", 300);
+        etcd.put("under another key", 300);
         let is_of_other_key = matches!(cause, OtherKey | OnlyWrapOfOtherKeyLeft);
         let mut other = open(&inner, keys(if is_of_other_key { "ba" } else { "a" })).await;
         let locked = small_snapshot(&mut other, &etcd).await.number;
         if is_of_other_key {
             known = names(&inner, "/keys").await;
         }
-        // This one has the seed in memory, unless the cause is another key.
+        // This one has the sealing key in memory, unless the cause is another key.
         let mut running = open(&inner, keys("ab")).await;
         if cause != OtherKey {
             repair(&mut running).await;
@@ -262,10 +262,10 @@ async fn a_new_version_of_the_kms_key_opens_everything_up_to_a_limit() {
         kms.rotate();
         repair(&mut vault).await;
     }
-    assert!(vault.head().seeds.iter().all(|seed| seed.wraps.len() == 8));
+    assert!(vault.head().sealing_keys.iter().all(|key| key.wraps.len() == 8));
     assert!(open(&inner, kms.providers()).await.old_key_problem().await.is_some());
     vault.rewrap().await.unwrap();
-    assert!(vault.head().seeds.iter().all(|seed| seed.wraps.len() == 1));
+    assert!(vault.head().sealing_keys.iter().all(|key| key.wraps.len() == 1));
 }
 
 #[tokio::test]

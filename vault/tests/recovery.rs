@@ -92,7 +92,7 @@ async fn the_recovery_key_alone_opens_a_vault_without_its_kms() {
     let options = service_options(&service, Some(key(1).recipient()));
     let mut vault = Vault::init(local_store(dir.path()), options).await.unwrap();
     let number = snapshot(&mut vault, &etcd).await.number;
-    assert_eq!(vault.recovery_only_seeds(), 0);
+    assert_eq!(vault.recovery_only_keys(), 0);
     service.away(true);
     let mut opened = Vault::open(local_store(dir.path()), recovery_only(&key(1))).await.unwrap();
     assert_eq!(read(&mut opened, number).await.unwrap().0, etcd.plain());
@@ -135,7 +135,7 @@ async fn a_fallback_chain_takes_backups_and_gets_its_wraps_later() {
     let begun = begun_since(&local_store(dir.path()), None, 0).await.unwrap();
     assert_eq!((begun.len(), begun[0].holds_snapshot), (1, false));
     let number = snapshot(&mut fallback, &etcd).await.number;
-    assert_eq!((fallback.fallback_of(), fallback.recovery_only_seeds()), (Some(cluster), 2));
+    assert_eq!((fallback.fallback_of(), fallback.recovery_only_keys()), (Some(cluster), 2));
     let id = fallback.access().cluster();
     assert!(fallbacks(&local_store(dir.path())).await.unwrap().iter().any(|one| one.cluster == id));
     let begun =
@@ -158,40 +158,40 @@ async fn a_fallback_chain_takes_backups_and_gets_its_wraps_later() {
     assert!(fallback.rewrap().await.is_err(), "the KMS is still away");
     service.away(false);
     assert_eq!(fallback.rewrap().await.unwrap().rewrapped, 2);
-    assert_eq!(fallback.recovery_only_seeds(), 0);
+    assert_eq!(fallback.recovery_only_keys(), 0);
     let options = VaultOptions { cluster: Some(id), ..service_options(&service, None) };
     let mut opened = Vault::open(local_store(dir.path()), options).await.unwrap();
     assert_eq!(read(&mut opened, number).await.unwrap().0, etcd.plain());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_seed_made_without_the_kms_is_rewrapped_later() {
+async fn a_data_key_made_without_the_kms_is_rewrapped_later() {
     let (dir, service, mut etcd) = (tempfile::tempdir().unwrap(), Arc::default(), etcd());
     let recipient = Some(key(1).recipient());
     let mut vault =
         Vault::init(local_store(dir.path()), service_options(&service, recipient)).await.unwrap();
     service.away(true);
     snapshot(&mut vault, &etcd).await;
-    assert_eq!(vault.recovery_only_seeds(), 1);
+    assert_eq!(vault.recovery_only_keys(), 1);
     drop(vault);
     service.away(false);
-    // Another process has the service but not the recovery key. It reports the seed that it cannot
-    // rewrap.
+    // Another process has the service but not the recovery key. It reports the sealing key that it
+    // cannot rewrap.
     let mut vault =
         Vault::open(local_store(dir.path()), service_options(&service, None)).await.unwrap();
     let report = vault.rewrap().await.unwrap();
     assert_eq!((report.locked, report.rewrapped, report.current), (1, 0, 1));
-    // It can still take snapshots. Its own seed is also wrapped for the recovery key that the vault
-    // names.
+    // It can still take snapshots. Its own sealing key is also wrapped for the recovery key that
+    // the vault names.
     etcd.put("more", 100);
     snapshot(&mut vault, &etcd).await;
-    assert_eq!(vault.recovery_only_seeds(), 1);
+    assert_eq!(vault.recovery_only_keys(), 1);
     let config = parse_encryption_config(KMS).unwrap();
     let providers = Providers::from_config(&config, Sealing::Required, &mut |_| service.clone());
     let options = VaultOptions::new(providers.with_recovery_key(key(1)));
     let mut vault = Vault::open(local_store(dir.path()), options).await.unwrap();
     assert_eq!(vault.rewrap().await.unwrap().rewrapped, 1);
-    assert_eq!(vault.recovery_only_seeds(), 0);
+    assert_eq!(vault.recovery_only_keys(), 0);
     service.away(true);
     let mut opened = Vault::open(local_store(dir.path()), recovery_only(&key(1))).await.unwrap();
     let newest = opened.chain().catalogue().latest().unwrap().number;
@@ -212,7 +212,7 @@ async fn a_rewrap_adds_or_replaces_the_recovery_key() {
         Vault::open(local_store(dir.path()), recovery_only(&key(new))).await.unwrap();
         let found = Recipient::from_bytes(&vault.head().recovery_public).unwrap();
         assert_eq!(found, key(new).recipient());
-        let wraps = |seed: &holdfast_vault::proto::Seed| seed.wraps.len();
-        assert_eq!(vault.head().seeds.iter().map(wraps).collect::<Vec<_>>(), [2, 2]);
+        let wraps = |sealing_key: &holdfast_vault::proto::SealingKey| sealing_key.wraps.len();
+        assert_eq!(vault.head().sealing_keys.iter().map(wraps).collect::<Vec<_>>(), [2, 2]);
     }
 }

@@ -242,7 +242,7 @@ async fn a_command_asks_once_for_a_small_object_and_keeps_none_that_is_damaged()
     let read = async |vault: &mut Vault| {
         assert_eq!(read_inline(vault, number).await.unwrap().0, etcd.plain());
     };
-    // The body, the segment and the wrap of their data seed.
+    // The body, the segment and the wrap of their data key.
     assert_eq!(requests(&counter, read(&mut vault)).await, 3);
     assert_eq!(requests(&counter, read(&mut vault)).await, 0);
 
@@ -327,7 +327,7 @@ async fn disturb(counted: &mut Counted, event: u8) {
             }
         }
         8 => {
-            // Their seeds come first in a listing, and fill its page.
+            // Their sealing keys come first in a listing, and fill its page.
             for folder in names.keys() {
                 for at in 0..999 {
                     put(&counted.inner, &format!("{folder}/{at:032x}/{at:032x}"), "no wrap").await;

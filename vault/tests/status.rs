@@ -54,15 +54,15 @@ async fn an_unreadable_status_is_unknown_but_no_error() {
     flipped[300] ^= 1;
     let mut newer = sound.clone();
     (newer[8], newer[10]) = (2, 2);
-    let mut other_seed = sound.clone();
-    other_seed[96..112].fill(7);
+    let mut other_key = sound.clone();
+    other_key[96..112].fill(7);
     let long = vec![0; usize::try_from(STATUS_LIMIT_BYTES).unwrap() + 1];
     let cases = [
         (flipped, "damaged"),
         (sound[..200].to_vec(), "shorter"),
         (Vec::new(), "shorter"),
         (newer, "newer holdfast"),
-        (other_seed, "none of the configured keys"),
+        (other_key, "none of the configured keys"),
         (long, "at most"),
     ];
     for (bytes, expected) in cases {

@@ -8,7 +8,7 @@ use crate::support::{
 };
 use holdfast_vault::check::{CheckFinding, CheckOptions, Level};
 use holdfast_vault::init::VaultOptions;
-use holdfast_vault::proto::SeedKind;
+use holdfast_vault::proto::SealingKeyKind;
 use holdfast_vault::vault::Vault;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -45,7 +45,7 @@ enum Damage {
     Missing,
     Flipped,
     Huge,
-    /// The bytes of another seed's wrap.
+    /// The bytes of another sealing key's wrap.
     Exchanged,
 }
 
@@ -66,7 +66,7 @@ async fn damage_copy(inner: &Inner, name: &str, damage: Damage, other: &str) {
 async fn a_lost_or_damaged_copy_is_reported_and_restored() {
     let (inner, number) = with_one().await;
     let both = copies(&inner).await;
-    assert_eq!((both[0].len(), both[1].len()), (2, 2), "an index seed and a data seed");
+    assert_eq!((both[0].len(), both[1].len()), (2, 2), "an index key and a data key");
     assert!(findings(&mut opened(&inner, 2).await).await.is_empty());
     let all: Vec<String> = both.iter().flatten().cloned().collect();
     for name in &all {
@@ -114,12 +114,12 @@ async fn the_first_snapshot_of_a_process_adds_missing_copies() {
 }
 
 #[tokio::test]
-async fn if_both_copies_are_lost_the_error_names_the_seed() {
+async fn if_both_copies_are_lost_the_error_names_the_sealing_key() {
     let (inner, number) = with_one().await;
     let both = copies(&inner).await;
     let head = opened(&inner, 5).await.head().clone();
-    let index = head.seeds.iter().find(|seed| seed.kind() == SeedKind::Index).unwrap();
-    let index = index.seed_id.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    let index = head.sealing_keys.iter().find(|key| key.kind() == SealingKeyKind::Index).unwrap();
+    let index = index.id.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     for name in both.iter().flatten() {
         let old = get(&inner, name).await;
         let twin = both.iter().flatten().find(|twin| *twin != name && same_wrap(twin, name));
@@ -140,8 +140,8 @@ async fn if_both_copies_are_lost_the_error_names_the_seed() {
                     assert!(named.contains(name.as_str()) && named.contains(twin.as_str()));
                     assert!(found.iter().any(|one| one.snapshots == [number]), "{found:?}");
                     let error = read_inline(&mut vault, number).await.unwrap_err().to_string();
-                    let seed = name.rsplit('/').nth(1).unwrap();
-                    assert!(error.contains(seed), "{error}");
+                    let key = name.rsplit('/').nth(1).unwrap();
+                    assert!(error.contains(key), "{error}");
                 }
             }
             put(&inner, name, old.clone()).await;
@@ -198,27 +198,27 @@ async fn the_old_key_is_needed_while_the_wraps_of_the_new_one_are_lost() {
             delete(&inner, name).await;
         }
     }
-    let old_seeds = async |vault: &Vault| {
+    let old_sealing_keys = async |vault: &Vault| {
         vault
             .key_uses()
             .await
             .unwrap()
             .iter()
             .filter(|key| !key.current)
-            .map(|key| key.seeds)
+            .map(|key| key.sealing_keys)
             .sum::<usize>()
     };
-    assert_eq!(old_seeds(&vault).await, 2);
+    assert_eq!(old_sealing_keys(&vault).await, 2);
     vault.prune(&prune_all_but_newest(Duration::ZERO)).await.unwrap();
     let mut vault = Vault::open(over(inner.clone()), rotated(4)).await.unwrap();
     assert_eq!(vault.rewrap().await.unwrap().rewrapped, 2);
-    assert_eq!(old_seeds(&vault).await, 0);
+    assert_eq!(old_sealing_keys(&vault).await, 0);
     assert_eq!(read_inline(&mut vault, number).await.unwrap().0, filled().plain());
 }
 
 /// The old wraps are still there until their grace is over, and a listing shows both.
 #[tokio::test]
-async fn after_a_rewrap_the_new_key_opens_every_seed() {
+async fn after_a_rewrap_the_new_key_opens_every_sealing_key() {
     let newer = "          - name: key2\n              secret: \
                  YWJjZGVmZ2hpamtsbW5vcGFiY2RlZmdoaWprbG1ub3A=\n            - name: key1";
     let both = CONFIG.replace("          - name: key1", newer);

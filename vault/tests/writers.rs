@@ -5,7 +5,7 @@ use crate::support::{
     Etcd, Hook, get, hook, memory, names, options, over, put, read_inline, small, small_snapshot,
 };
 use holdfast_vault::chain::ChainError;
-use holdfast_vault::proto::{Claim, Facts, SeedKind};
+use holdfast_vault::proto::{Claim, Facts, SealingKeyKind};
 use holdfast_vault::snapshot::{
     Outcome, SnapshotOptions, Source, SourceBucket, SourceError, SourceRecord, WalkResult,
 };
@@ -132,30 +132,30 @@ async fn a_replaced_head_is_an_error() {
     assert!(matches!(error, ChainError::Replaced { .. }), "{error}");
 }
 
-/// After a rotation, running agents must use the new index seed, and so must all writers after
+/// After a rotation, running agents must use the new index key, and so must all writers after
 /// them.
 #[tokio::test]
-async fn running_agents_use_a_rotated_index_seed() {
+async fn running_agents_use_a_rotated_index_key() {
     let inner = memory();
     let mut agent = Vault::init(over(inner.clone()), options(1)).await.unwrap();
     let mut etcd = Etcd::filled(10, 300);
     small_snapshot(&mut agent, &etcd).await;
     let mut operator = Vault::open(over(inner.clone()), options(2)).await.unwrap();
     for _ in 0..3 {
-        operator.rotate_index_seed().await.unwrap();
+        operator.rotate_index_key().await.unwrap();
         etcd.put("later", 100);
         let by_agent = small_snapshot(&mut agent, &etcd).await;
         etcd.put("later", 100);
         let mut late = Vault::open(over(inner.clone()), options(etcd.raft_index)).await.unwrap();
         let behind = small_snapshot(&mut late, &etcd).await;
         operator.refresh().await.unwrap();
-        let kind = i32::from(SeedKind::Index);
-        let seeds = operator.head().seeds.iter().filter(|seed| seed.kind == kind);
-        let newest = seeds.max_by_key(|seed| seed.created_ms).unwrap();
+        let kind = i32::from(SealingKeyKind::Index);
+        let sealing_keys = operator.head().sealing_keys.iter().filter(|key| key.kind == kind);
+        let newest = sealing_keys.max_by_key(|key| key.created_ms).unwrap();
         for number in [by_agent.number, behind.number] {
             let objects = operator.chain().state().objects().values();
             let mut fresh = objects.filter(|stored| stored.added == number);
-            assert!(fresh.all(|stored| stored.object.index_seed_id == newest.seed_id));
+            assert!(fresh.all(|stored| stored.object.index_key_id == newest.id));
             read_inline(&mut agent, by_agent.number).await.unwrap();
         }
     }

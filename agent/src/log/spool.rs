@@ -155,13 +155,11 @@ impl LogSpool {
         for places in spooled.chunk_by(|a, b| a.0 == b.0) {
             let epoch = places[0].0;
             let Some(listed) = epochs.iter().find(|one| one.epoch == epoch) else { continue };
-            let seed = places
+            let key = places
                 .iter()
-                .find_map(|place| Header::parse(&self.read(*place)?, name).ok()?.data_seed);
+                .find_map(|place| Header::parse(&self.read(*place)?, name).ok()?.data_key);
             // Objects without records name no data key, so the host decides for them.
-            if seed
-                .map_or(listed.host_name() != host, |seed| seed.to_bytes() != listed.data_seed_id)
-            {
+            if key.map_or(listed.host_name() != host, |key| key.to_bytes() != listed.data_key_id) {
                 tracing::warn!(
                     epoch,
                     "Dropping spooled objects of an epoch that the vault has lost."

@@ -282,9 +282,9 @@ impl Log<'_> {
     /// Ends when the chain ends the epoch. While the store is away, nothing can.
     /// `keys`: those with which the epoch was begun.
     async fn watch_chain(&self, own: &LogPosition, keys: &Access) -> End {
-        let index_seed = |access: &Access| access.sealing_seed().map(|seed| seed.id());
-        let (began, first_seed, mut commits) =
-            (Instant::now(), index_seed(keys), self.context.vault.commits());
+        let index_key = |access: &Access| access.current_index_key().map(|key| key.id());
+        let (began, first_index_key, mut commits) =
+            (Instant::now(), index_key(keys), self.context.vault.commits());
         let mut attempts = self.context.attempts(Kind::LogChain, "");
         let poll = self.context.config.timings.chain_poll;
         loop {
@@ -315,12 +315,12 @@ impl Log<'_> {
             if listed.is_none()
                 || !is_current
                 || !vault.access().shares_keys_with(keys)
-                || index_seed(keys) != first_seed
+                || index_key(keys) != first_index_key
                 || began.elapsed() > log::LONGEST_EPOCH
             {
                 break;
             }
-            if vault.chain().lacks_log_seed(own.epoch).await {
+            if vault.chain().lacks_log_key(own.epoch).await {
                 tracing::error!(
                     epoch = own.epoch,
                     "The wrapped keys of the revision log are lost."

@@ -43,7 +43,7 @@ pub struct OtherNeeds {
 impl Need {
     /// Judges one of this chain's keys.
     pub fn of(key: &KeyUse, clusters: &OtherNeeds, replicas: &OtherNeeds) -> Need {
-        match key.seeds {
+        match key.sealing_keys {
             _ if key.current => Need::Current,
             0 if clusters.has(key) => Need::OtherCluster,
             0 if replicas.has(key) => Need::Replica,
@@ -136,8 +136,8 @@ pub fn misplaces_recovery_key(config: &VaultConfig, address: &Address, vault: &V
 
 /// The keys that `other` needs and `own` does not.
 fn needed_only_by(other: Vec<KeyUse>, own: &[KeyUse]) -> impl Iterator<Item = KeyUse> {
-    let is_own = |key: &KeyUse| own.iter().any(|own| own.seeds > 0 && is_same_key(own, key));
-    other.into_iter().filter(move |key| key.seeds > 0 && !is_own(key))
+    let is_own = |key: &KeyUse| own.iter().any(|own| own.sealing_keys > 0 && is_same_key(own, key));
+    other.into_iter().filter(move |key| key.sealing_keys > 0 && !is_own(key))
 }
 
 fn is_same_key(a: &KeyUse, b: &KeyUse) -> bool {

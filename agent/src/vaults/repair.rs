@@ -105,7 +105,7 @@ async fn repair_from(
     store: Store,
     options: VaultOptions,
 ) -> Result<Option<usize>, Box<dyn Error>> {
-    let Some(mut vault) = replica.lend_seeds(store, options).await? else { return Ok(None) };
+    let Some(mut vault) = replica.lend_keys(store, options).await? else { return Ok(None) };
     let log = Log::list_ends(vault.chain()).await?;
     let copied = vault.repair_from(replica, &log).await?;
     if !vault.replace_lost_wraps().await? {

@@ -90,7 +90,7 @@ proptest! {
 }
 
 #[test]
-fn unsealed_seeds_need_both_consents() {
+fn unsealed_keys_need_both_consents() {
     for (vault_unsealed, sealing_none) in [(false, false), (true, false), (false, true)] {
         assert!(!Consents { vault_unsealed, sealing_none }.allow_clear());
     }

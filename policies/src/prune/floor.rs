@@ -20,8 +20,8 @@ pub struct CommitFact {
     pub time_ms: i64,
     /// Its size as stored.
     pub sealed_bytes: u64,
-    /// The seed that it is sealed with.
-    pub index_seed: super::Id,
+    /// The index key that it is sealed with.
+    pub index_key: super::Id,
 }
 
 /// The floor for the next commit. A listing may be outdated, so all numbers above the newest commit

@@ -28,7 +28,7 @@ pub enum SweepReason {
         /// How long ago it was condemned, milliseconds.
         since_ms: i64,
     },
-    /// No existing object or commit names the seed.
+    /// No existing object or commit names the sealing key.
     NothingNames,
     /// The commit is below the floor.
     BelowFloor {

@@ -23,7 +23,7 @@ fn object(number: u64, added: u64, removed: Option<u64>) -> ObjectFact {
         removed,
         condemned_ms: None,
         locked_until_ms: None,
-        seeds: vec![id(1)],
+        sealing_keys: vec![id(1)],
     }
 }
 
@@ -32,7 +32,7 @@ fn chain<'a>(kept: &'a [u64], objects: &'a [ObjectFact]) -> ChainFacts<'a> {
         kept,
         holds: &[],
         objects,
-        seeds: &[],
+        sealing_keys: &[],
         commits: &[],
         floor: 1,
         ledger: None,
@@ -41,7 +41,7 @@ fn chain<'a>(kept: &'a [u64], objects: &'a [ObjectFact]) -> ChainFacts<'a> {
 }
 
 fn commit(number: u64, time_ms: i64) -> CommitFact {
-    CommitFact { number, time_ms, sealed_bytes: 1, index_seed: id(2) }
+    CommitFact { number, time_ms, sealed_bytes: 1, index_key: id(2) }
 }
 
 #[test]
@@ -128,23 +128,25 @@ fn replaced_chain_objects_are_condemned_whatever_is_kept() {
 }
 
 #[test]
-fn seed_is_swept_only_when_nothing_names_it() {
-    let seed = |number, created_ms, in_use| SeedAge { id: id(number), created_ms, in_use };
+fn sealing_key_is_swept_only_when_nothing_names_it() {
+    let sealing_key =
+        |number, created_ms, in_use| SealingKeyAge { id: id(number), created_ms, in_use };
     let old = START_MS - 8 * DAY_MS;
-    let seeds = [
-        seed(1, old, false),
-        seed(2, old, false),
-        seed(3, old, true),
-        seed(4, START_MS - 6 * DAY_MS, false),
-        seed(5, old, false),
+    let sealing_keys = [
+        sealing_key(1, old, false),
+        sealing_key(2, old, false),
+        sealing_key(3, old, true),
+        sealing_key(4, START_MS - 6 * DAY_MS, false),
+        sealing_key(5, old, false),
     ];
     let mut objects = [object(1, 1, Some(2))];
     objects[0].condemned_ms = Some(START_MS - 10 * DAY_MS);
     let commits = [commit(1, old)];
-    let facts = ChainFacts { seeds: &seeds, commits: &commits, ..chain(&[], &objects) };
+    let facts =
+        ChainFacts { sealing_keys: &sealing_keys, commits: &commits, ..chain(&[], &objects) };
     let plan = plan(facts, Grace::default(), Clocks::single(START_MS));
     let targets: Vec<_> = plan.sweep.iter().map(|one| one.target).collect();
-    assert_eq!(targets, [Target::Object(ObjectKind::Segment, id(1)), Target::Seed(id(5))]);
+    assert_eq!(targets, [Target::Object(ObjectKind::Segment, id(1)), Target::SealingKey(id(5))]);
 }
 
 #[test]

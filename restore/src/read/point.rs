@@ -15,7 +15,7 @@ use holdfast_vault::Vault;
 use holdfast_vault::chain::{Chain, Gap};
 use holdfast_vault::log::{Log, LogTail, Obstacle, Until};
 use holdfast_vault::proto::CatalogueEntry;
-use holdfast_vault::restorable::{Restorable, Scope, Span, open_newest_seeds};
+use holdfast_vault::restorable::{Restorable, Scope, Span, open_newest_keys};
 use holdfast_vault::snapshot::{SnapshotError, SnapshotReader};
 
 use crate::database::bump::Served;
@@ -187,7 +187,7 @@ impl<'a> Points<'a> {
         let log = async { Ok(Log::list_ends(chain).await?.caching()) };
         let (found, ()) = futures::join!(
             Restorable::with_listing(chain, Scope::All, log),
-            open_newest_seeds(chain)
+            open_newest_keys(chain)
         );
         Ok(Points { chain, restorable: found? })
     }
@@ -197,7 +197,7 @@ impl<'a> Points<'a> {
     async fn of_newest(chain: &'a Chain) -> Result<Points<'a>, PointError> {
         let log = async { Ok(Log::list_ends_for_newest(chain).await?.caching()) };
         let found = Restorable::with_listing(chain, Scope::Newest, log);
-        let (found, ()) = futures::join!(found, open_newest_seeds(chain));
+        let (found, ()) = futures::join!(found, open_newest_keys(chain));
         Ok(Points { chain, restorable: found? })
     }
 

@@ -18,7 +18,7 @@ use holdfast_policies::outcome::{Caveat, Kind};
 use holdfast_policies::promise::Hole;
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::Chain;
-use holdfast_vault::format::SeedId;
+use holdfast_vault::format::SealingKeyId;
 use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::locks::Locks;
 use holdfast_vault::log::{Obstacle, Place};
@@ -71,9 +71,9 @@ pub struct Findings {
     pub snapshots: usize,
     /// Bytes of all stored objects.
     pub space_bytes: u64,
-    /// Seeds that are in use.
-    pub seeds: usize,
-    /// Provider and key id of the keys that are missing to open all seeds.
+    /// Sealing keys that are in use.
+    pub sealing_keys: usize,
+    /// Provider and id of the keys that are missing to open all sealing keys.
     pub locked: BTreeSet<String>,
     /// Whether the newest snapshot needs one of the missing keys.
     pub newest_is_locked: bool,
@@ -89,7 +89,7 @@ pub struct Findings {
     pub status: Option<Status>,
     /// Why the agent's status is unknown.
     pub status_unknown: String,
-    /// Missing parts of the chain, hidden objects, and seeds without a wrap.
+    /// Missing parts of the chain, hidden objects, and sealing keys without a wrap.
     pub gaps: Vec<String>,
     /// See [`Vault::recovery_key_problem`].
     pub recovery_key_problem: Option<String>,
@@ -402,37 +402,38 @@ impl Findings {
         evidence
     }
 
-    /// Tries to open every seed that a stored object uses.
+    /// Tries to open every sealing key that a stored object uses.
     async fn try_keys(&mut self, vault: &Vault) {
         let mut used: BTreeSet<_> =
-            vault.chain().state().data_seeds().into_iter().cloned().collect();
+            vault.chain().state().data_keys().into_iter().cloned().collect();
         let mut live = BTreeSet::new();
         for extant in vault.chain().state().objects().values() {
-            for seed in [&extant.object.data_seed_id, &extant.object.index_seed_id] {
-                used.insert(seed.clone());
+            for key in [&extant.object.data_key_id, &extant.object.index_key_id] {
+                used.insert(key.clone());
                 if extant.removed.is_none() && extant.object.pack.is_none() {
-                    live.insert(seed.clone());
+                    live.insert(key.clone());
                 }
             }
         }
-        let seeds = vault.head().seeds.iter().filter(|seed| used.contains(&seed.seed_id));
-        let seeds = seeds.filter_map(|seed| Some((seed, SeedId::from_bytes(&seed.seed_id).ok()?)));
-        let tries: Vec<_> = seeds
-            .map(|(seed, id)| async move { (seed, id, vault.access().ensure_seed(id).await) })
+        let sealing_keys = vault.head().sealing_keys.iter().filter(|key| used.contains(&key.id));
+        let sealing_keys =
+            sealing_keys.filter_map(|key| Some((key, SealingKeyId::from_bytes(&key.id).ok()?)));
+        let tries: Vec<_> = sealing_keys
+            .map(|(key, id)| async move { (key, id, vault.access().ensure_key(id).await) })
             .collect();
         let mut tries = futures::stream::iter(tries).buffered(16);
-        while let Some((seed, id, opened)) = tries.next().await {
-            self.seeds += 1;
+        while let Some((key, id, opened)) = tries.next().await {
+            self.sealing_keys += 1;
             if let Err(error) = opened {
                 tracing::info!(seed = %id, %error, "the available keys do not open this data key");
                 let is_gone = matches!(error, AccessError::WrapsGone { .. });
                 self.gaps.extend(is_gone.then(|| error.to_string()));
-                let wraps = seed.wraps.iter().filter(|_| !is_gone);
+                let wraps = key.wraps.iter().filter(|_| !is_gone);
                 self.locked.extend(wraps.map(|wrap| match wrap.provider_name.as_str() {
                     "" => format!("{} {}", wrap.provider_kind, wrap.key_id),
                     name => format!("{} {name} {}", wrap.provider_kind, wrap.key_id),
                 }));
-                self.newest_is_locked |= live.contains(&seed.seed_id);
+                self.newest_is_locked |= live.contains(&key.id);
             }
         }
     }

@@ -56,16 +56,16 @@ pub(crate) async fn keys(arguments: &KeysArguments, outcome: &Outcome) -> anyhow
         keys.push(json!({
             "provider": provider,
             "key_id": line.key_id,
-            "data_keys": line.seeds,
-            "only_data_keys": line.only_seeds,
+            "data_keys": line.sealing_keys,
+            "only_data_keys": line.only_sealing_keys,
             "needed": need != Need::Nobody,
             "status": remark,
         }));
         table.add_row([
             provider,
             line.key_id,
-            text::count(line.seeds, "data key"),
-            text::count(line.only_seeds, "data key"),
+            text::count(line.sealing_keys, "data key"),
+            text::count(line.only_sealing_keys, "data key"),
             format!("{}, {}", text::count(line.objects, "object"), text::bytes(line.bytes)),
             remark,
         ]);
@@ -77,7 +77,7 @@ pub(crate) async fn keys(arguments: &KeysArguments, outcome: &Outcome) -> anyhow
     if let Some(problem) = vault.recovery_key_problem(None).await {
         outcome.add(Kind::RecoveryKeyDiffers, problem);
     }
-    match vault.recovery_only_seeds() {
+    match vault.recovery_only_keys() {
         0 => {}
         left => outln!(
             "Only the recovery key opens {}. To wrap them with the configured keys too: `holdfast \
@@ -86,7 +86,7 @@ pub(crate) async fn keys(arguments: &KeysArguments, outcome: &Outcome) -> anyhow
         ),
     }
     Ok(Document::object(
-        json!({"keys": keys, "configured": configured, "recovery_only": vault.recovery_only_seeds()}),
+        json!({"keys": keys, "configured": configured, "recovery_only": vault.recovery_only_keys()}),
     ))
 }
 
@@ -101,7 +101,7 @@ fn remark(need: Need, key: &KeyUse) -> String {
         Need::Replica => "still needed by a replica",
         Need::UnreadCluster => "keep it if another cluster may need it",
         Need::UnreadReplica => "keep it until every replica can be read",
-        Need::Nobody if key.seeds > 0 => {
+        Need::Nobody if key.sealing_keys > 0 => {
             "not needed; it opens the vault until you run `holdfast vault rewrap`"
         }
         Need::Nobody => {
@@ -211,7 +211,7 @@ pub(crate) async fn rewrap(
         );
     }
     if arguments.new_index_seed {
-        outln!("Created a new index key (commit {})", vault.rotate_index_seed().await?);
+        outln!("Created a new index key (commit {})", vault.rotate_index_key().await?);
     }
     outln!(
         "A rewrap does not revoke the old key: copies of the old wrapped keys (object versions, \

@@ -203,7 +203,7 @@ fn reference(fill: u8, kind: ObjectKind) -> ObjectRef {
         kind: kind.into(),
         size_bytes: 1000,
         sha256: Bytes::copy_from_slice(&[fill; 32]),
-        index_seed_id: Bytes::from_static(&[3; 16]),
+        index_key_id: Bytes::from_static(&[3; 16]),
         ..ObjectRef::default()
     }
 }

@@ -1,6 +1,6 @@
 //! Fuzz targets for encrypted objects. The input is the plaintext, which the target encrypts first,
-//! so that the fuzzer reaches the code behind AES-GCM. Seeds, ids and salts are fixed, so that each
-//! input can be repeated.
+//! so that the fuzzer reaches the code behind AES-GCM. Sealing keys, ids and salts are fixed, so
+//! that each input can be repeated.
 
 use crate::pieces::Pieces;
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use holdfast_vault::format::{
     decode_root, decode_wrap, live_of, open_body, open_commit, open_files, open_log, open_message,
     open_object, open_pack, open_spill,
 };
-use holdfast_vault::keys::{DataSeed, IndexSeed, Keyring};
+use holdfast_vault::keys::{DataKey, IndexKey, Keyring};
 use holdfast_vault::proto::{
     CataloguePage, Commit, Ledger, ObjectKind, PageRef, SegmentRef, SignedCommit, SmallBucket,
     VaultIdentity,
@@ -22,12 +22,12 @@ use sha2::{Digest, Sha256};
 /// Frames that an input may have.
 const FRAMES: usize = 4;
 
-/// A vault with fixed seeds.
+/// A vault with fixed sealing keys.
 pub(crate) struct Fixture {
     pub(crate) vault: VaultId,
     pub(crate) cluster: ClusterId,
-    pub(crate) data: DataSeed,
-    pub(crate) index: IndexSeed,
+    pub(crate) data: DataKey,
+    pub(crate) index: IndexKey,
     pub(crate) keyring: Keyring,
     pub(crate) entropy: SeededEntropy,
 }
@@ -35,11 +35,11 @@ pub(crate) struct Fixture {
 impl Fixture {
     pub(crate) fn new() -> Fixture {
         let mut entropy = SeededEntropy::new(2026);
-        let data = DataSeed::random(&mut entropy);
-        let index = IndexSeed::random(&mut entropy);
+        let data = DataKey::random(&mut entropy);
+        let index = IndexKey::random(&mut entropy);
         let mut keyring = Keyring::new();
-        keyring.insert(data.seed().clone());
-        keyring.insert(index.seed().clone());
+        keyring.insert(data.sealing_key().clone());
+        keyring.insert(index.sealing_key().clone());
         let vault = VaultId::random(&mut entropy);
         let cluster = ClusterId::random(&mut entropy);
         Fixture { vault, cluster, data, index, keyring, entropy }

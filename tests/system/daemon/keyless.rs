@@ -134,7 +134,7 @@ async fn backups_continue_without_kms_with_a_recovery_key() {
     // The KMS returns: the missing wrapped keys are added, the alarm ends, and the service
     // alone opens the fallback chain.
     plugin.restart();
-    agent.until("holdfast_recovery_only_seeds", |seeds| seeds == 0.0).await;
+    agent.until("holdfast_recovery_only_seeds", |keys| keys == 0.0).await;
     agent.until(DONE, |done| done >= 2.0).await;
     assert_eq!(files(&site.path("vault/relief"), &format!("{fallback}-")).len(), 1, "it is marked");
     agent.until("holdfast_alarms", |alarms| alarms == 0.0).await;

@@ -162,7 +162,7 @@ async fn status_knows_what_each_check_and_drill_on_the_node_has_found() {
 }
 
 #[tokio::test]
-async fn a_running_agent_stops_using_a_seed_whose_wraps_are_lost() {
+async fn a_running_agent_stops_using_a_data_key_whose_wraps_are_lost() {
     let (etcd, site) = super::running::cluster(3).await;
     configure(&site, QUICK, "");
     site.init().await;
@@ -177,12 +177,12 @@ async fn a_running_agent_stops_using_a_seed_whose_wraps_are_lost() {
 }
 
 #[tokio::test]
-async fn the_log_is_recorded_again_if_the_wraps_of_its_seed_are_lost() {
+async fn the_log_is_recorded_again_if_the_wraps_of_its_data_key_are_lost() {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk().with_short_timings());
     prepare(&site, &etcd).await;
     let before = files(&site.path("vault"), "/keys");
     let mut agent = active(&site).await;
-    agent.stored(write(&etcd.client(), [put("lost seed", "", 0)]).await).await;
+    agent.stored(write(&etcd.client(), [put("lost key", "", 0)]).await).await;
     let wraps = files(&site.path("vault"), "/keys").into_keys();
     wraps.filter(|wrap| !before.contains_key(wrap)).try_for_each(std::fs::remove_file).unwrap();
     agent.wait("a new epoch", |agent| agent.log().matches("Took over").count() > 1).await;

@@ -143,11 +143,11 @@ async fn agent_locks_secrets_and_refuses_a_second_agent() {
     let words: Vec<&str> = core.split_whitespace().collect();
     assert_eq!(words[4..6], ["0", "0"], "{core}");
     // The process is not dumpable, so its files in /proc belong to root. There the test finds
-    // locked pages, one for each seed.
+    // locked pages, one for each sealing key.
     let status = std::fs::read_to_string(format!("{proc}/status")).unwrap();
     let locked = status.lines().find_map(|line| line.strip_prefix("VmLck:")).unwrap();
     let locked: u64 = locked.trim().trim_end_matches(" kB").trim().parse().unwrap();
-    assert!(locked >= 8, "the index seed and the data seed are locked: {locked} kB");
+    assert!(locked >= 8, "the index key and the data key are locked: {locked} kB");
 
     // A second agent with the same state directory and another port.
     let text = std::fs::read_to_string(site.path("agent.yaml")).unwrap();

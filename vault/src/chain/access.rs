@@ -1,8 +1,8 @@
-//! What all parts of the vault use: the store, object names, open seeds, clocks and the source of
-//! randomness.
+//! What all parts of the vault use: the store, object names, open sealing keys, clocks and the
+//! source of randomness.
 //!
-//! A seed is opened when an object sealed under it is read, and stays open. New objects are sealed
-//! under the newest index seed that the head lists.
+//! A sealing key is opened when an object sealed under it is read, and stays open. New objects are
+//! sealed under the newest index key that the head lists.
 
 mod error;
 mod inherited;
@@ -21,8 +21,8 @@ pub(crate) use wraps::{is_recovery, is_same_key};
 use crate::chain::names::Names;
 use crate::chain::rules::ChainLimits;
 use crate::chain::state::Digest;
-use crate::format::keys::{IndexSeed, Keyring, Providers, Recipient, Seed, WrapOwner};
-use crate::format::{ClusterId, Entropy, ObjectId, SeedId, VaultId, WrapId, WriterId};
+use crate::format::keys::{IndexKey, Keyring, Providers, Recipient, SealingKey, WrapOwner};
+use crate::format::{ClusterId, Entropy, ObjectId, SealingKeyId, VaultId, WrapId, WriterId};
 use crate::proto::{AgentPolicy, Commit, ObjectRef, WrapRef};
 use crate::store::Store;
 use crate::store::clock::Clock;
@@ -40,22 +40,23 @@ pub struct Access {
     clock: Arc<dyn Clock>,
     entropy: Arc<Mutex<Box<dyn Entropy>>>,
     keyring: Arc<RwLock<Keyring>>,
-    sealing: Arc<RwLock<Option<IndexSeed>>>,
+    sealing: Arc<RwLock<Option<IndexKey>>>,
     spares: Arc<Mutex<Vec<spare::SpareKey>>>,
     providers: Providers,
     recipient: RwLock<Option<Recipient>>,
-    /// The key that has opened each seed.
-    opened: Arc<Mutex<BTreeMap<SeedId, wraps::Opener>>>,
-    /// The head's wraps with their digests, by seed; those in use come before condemned ones.
-    known_wraps: RwLock<BTreeMap<SeedId, Vec<(WrapId, Bytes)>>>,
-    /// The digest of the wrap of each seed that the recovery key has opened.
-    recovered: Arc<Mutex<BTreeMap<SeedId, Digest>>>,
+    /// The key that has opened each sealing key.
+    opened: Arc<Mutex<BTreeMap<SealingKeyId, wraps::Opener>>>,
+    /// The head's wraps with their digests, by sealing key; those in use come before condemned
+    /// ones.
+    known_wraps: RwLock<BTreeMap<SealingKeyId, Vec<(WrapId, Bytes)>>>,
+    /// The digest of the wrap of each sealing key that the recovery key has opened.
+    recovered: Arc<Mutex<BTreeMap<SealingKeyId, Digest>>>,
     ahead: Mutex<read_ahead::ReadAhead>,
     unsealed: bool,
     limits: ChainLimits,
     agent_policy: Option<AgentPolicy>,
     pub(crate) inherited: Inherited,
-    /// A replica's seeds, for those that no wrap in this store opens.
+    /// A replica's sealing keys, for those that no wrap in this store opens.
     pub(crate) borrowed: Keyring,
 }
 
@@ -77,7 +78,7 @@ pub struct AccessParts {
     pub clock: Arc<dyn Clock>,
     /// Source of randomness.
     pub entropy: Box<dyn Entropy>,
-    /// Wrap and open seeds.
+    /// Wrap and open sealing keys.
     pub providers: Providers,
     /// Whether the vault was created without sealing, according to its root.
     pub unsealed: bool,
@@ -88,7 +89,7 @@ pub struct AccessParts {
 }
 
 impl Access {
-    /// Starts without any open seed.
+    /// Starts without any open sealing key.
     pub fn new(parts: AccessParts) -> Access {
         let mut entropy = parts.entropy;
         Access {
@@ -116,13 +117,13 @@ impl Access {
         }
     }
 
-    /// Access to the same cluster through `store`, with only the index seeds open. It takes little
+    /// Access to the same cluster through `store`, with only the index keys open. It takes little
     /// memory, and is enough to read the status and the messages of the log.
     #[must_use]
     pub fn index_only(&self, store: Store) -> Access {
         let keyring = self.keyring().index_only();
         let mut wraps = self.known_wraps.read().unwrap_or_else(PoisonError::into_inner).clone();
-        wraps.retain(|seed, _| keyring.index(seed).is_some());
+        wraps.retain(|key, _| keyring.index(key).is_some());
         let recovered = self.recovered.lock().unwrap_or_else(PoisonError::into_inner).clone();
         Access {
             keyring: Arc::new(keyring.into()),
@@ -142,7 +143,8 @@ impl Access {
         }
     }
 
-    /// Access to the same cluster through `store`. A seed that either one opens is open in both.
+    /// Access to the same cluster through `store`. A sealing key that either one opens is open in
+    /// both.
     pub(crate) fn through(&self, store: Store) -> Access {
         let wraps = self.known_wraps.read().unwrap_or_else(PoisonError::into_inner).clone();
         Access {
@@ -220,39 +222,39 @@ impl Access {
         ObjectId::random(&mut **self.entropy())
     }
 
-    /// The seeds that are open.
+    /// The sealing keys that are open.
     pub fn keyring(&self) -> Keyring {
         self.keyring.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Adds an open seed. If it is an index seed, new objects are sealed under it.
-    pub(crate) fn add_seed(&self, seed: Seed) {
-        if let Some(index) = IndexSeed::from_seed(seed.clone()) {
+    /// Adds an open sealing key. If it is an index key, new objects are sealed under it.
+    pub(crate) fn add_key(&self, key: SealingKey) {
+        if let Some(index) = IndexKey::from_key(key.clone()) {
             *self.sealing.write().unwrap_or_else(PoisonError::into_inner) = Some(index);
         }
-        self.keyring.write().unwrap_or_else(PoisonError::into_inner).insert(seed);
+        self.keyring.write().unwrap_or_else(PoisonError::into_inner).insert(key);
     }
 
-    /// The index seed that seals new objects.
-    pub fn sealing_seed(&self) -> Option<IndexSeed> {
+    /// The index key that seals new objects.
+    pub fn current_index_key(&self) -> Option<IndexKey> {
         self.sealing.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Seals under the newest index seed that a head lists, if the head also lists the one in use.
+    /// Seals under the newest index key that a head lists, if the head also lists the one in use.
     /// If it doesn't, a rotation is in progress that no commit names yet.
-    pub(crate) async fn seal_under_newest(&self, seeds: &[crate::proto::Seed]) {
-        let index = |seed: &&crate::proto::Seed| {
-            seed.kind() == crate::proto::SeedKind::Index && !seed.wraps.is_empty()
+    pub(crate) async fn seal_under_newest(&self, sealing_keys: &[crate::proto::SealingKey]) {
+        let index = |key: &&crate::proto::SealingKey| {
+            key.kind() == crate::proto::SealingKeyKind::Index && !key.wraps.is_empty()
         };
-        let newest = seeds.iter().filter(index).max_by_key(|seed| seed.created_ms);
-        let (Some(newest), Some(used)) = (newest, self.sealing_seed()) else { return };
-        let used = used.seed().id();
-        let is_listed = seeds.iter().any(|seed| seed.seed_id[..] == used.as_bytes()[..]);
-        let Ok(id) = SeedId::from_bytes(&newest.seed_id) else { return };
+        let newest = sealing_keys.iter().filter(index).max_by_key(|key| key.created_ms);
+        let (Some(newest), Some(used)) = (newest, self.current_index_key()) else { return };
+        let used = used.sealing_key().id();
+        let is_listed = sealing_keys.iter().any(|key| key.id[..] == used.as_bytes()[..]);
+        let Ok(id) = SealingKeyId::from_bytes(&newest.id) else { return };
         if id == used || !is_listed {
             return;
         }
-        match self.ensure_seed(id).await {
+        match self.ensure_key(id).await {
             Ok(()) => {
                 if let Some(index) = self.keyring().index(&id) {
                     *self.sealing.write().unwrap_or_else(PoisonError::into_inner) =
@@ -269,54 +271,54 @@ impl Access {
         }
     }
 
-    /// Opens the seed `id` if it is not open.
+    /// Opens the sealing key `id` if it is not open.
     #[crate::boxed]
-    pub async fn ensure_seed(&self, id: SeedId) -> Result<(), AccessError> {
+    pub async fn ensure_key(&self, id: SealingKeyId) -> Result<(), AccessError> {
         {
             let keyring = self.keyring.read().unwrap_or_else(PoisonError::into_inner);
             if keyring.index(&id).is_some() || keyring.data(&id).is_some() {
                 return Ok(());
             }
         }
-        let seed =
-            self.open_wraps(id).await.or_else(|error| self.borrowed.seed(&id).ok_or(error))?;
-        let first = self.sealing_seed().is_none();
+        let key = self
+            .open_wraps(id)
+            .await
+            .or_else(|error| self.borrowed.sealing_key(&id).ok_or(error))?;
+        let first = self.current_index_key().is_none();
         if first {
-            self.add_seed(seed);
+            self.add_key(key);
         } else {
-            self.keyring.write().unwrap_or_else(PoisonError::into_inner).insert(seed);
+            self.keyring.write().unwrap_or_else(PoisonError::into_inner).insert(key);
         }
         Ok(())
     }
 
-    /// Opens the index seed that an object names.
-    pub(crate) async fn ensure_index_seed(&self, object: &ObjectRef) -> Result<(), AccessError> {
-        match SeedId::from_bytes(&object.index_seed_id) {
-            Ok(id) => self.ensure_seed(id).await,
+    /// Opens the index key that an object names.
+    pub(crate) async fn ensure_index_key(&self, object: &ObjectRef) -> Result<(), AccessError> {
+        match SealingKeyId::from_bytes(&object.index_key_id) {
+            Ok(id) => self.ensure_key(id).await,
             Err(_) => Ok(()),
         }
     }
 
-    /// Opens both seeds that an object names.
-    pub(crate) async fn ensure_seeds(&self, object: &ObjectRef) -> Result<(), AccessError> {
-        for bytes in [&object.index_seed_id, &object.data_seed_id] {
-            if let Ok(id) = SeedId::from_bytes(bytes) {
-                self.ensure_seed(id).await?;
+    /// Opens both sealing keys that an object names.
+    pub(crate) async fn ensure_keys(&self, object: &ObjectRef) -> Result<(), AccessError> {
+        for bytes in [&object.index_key_id, &object.data_key_id] {
+            if let Ok(id) = SealingKeyId::from_bytes(bytes) {
+                self.ensure_key(id).await?;
             }
         }
         Ok(())
     }
 
-    /// Which key opened each seed, for the seeds that a provider opened for this process. Seeds
-    /// that this process created are not included.
+    /// Which configured key has opened each sealing key for this process. Sealing keys that this
+    /// process created are not included.
     pub fn opened_by(&self) -> Vec<String> {
         let list = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
-        list.iter()
-            .map(|(seed, by)| format!("{} seed {seed} by {}", by.seed_kind, by.key))
-            .collect()
+        list.iter().map(|(key, by)| format!("{} seed {key} by {}", by.key_kind, by.key)).collect()
     }
 
-    /// The vault and cluster that the seeds belong to.
+    /// The vault and cluster that the sealing keys belong to.
     pub fn owner(&self) -> WrapOwner {
         WrapOwner { vault: self.vault, cluster: self.cluster }
     }
@@ -337,7 +339,8 @@ impl Access {
         self.unsealed
     }
 
-    /// The recovery key that new seeds are wrapped for: the configured one, or else the chain's.
+    /// The recovery key that new sealing keys are wrapped for: the configured one, or else the
+    /// chain's.
     pub fn recipient(&self) -> Option<Recipient> {
         *self.recipient.read().unwrap_or_else(PoisonError::into_inner)
     }

@@ -4,7 +4,7 @@
 use super::access::Access;
 use super::load::read;
 use super::{Chain, ChainError};
-use crate::proto::{CatalogueEntry, Commit, Seed};
+use crate::proto::{CatalogueEntry, Commit, SealingKey};
 use holdfast_policies::clocks::{Clocks, STOP_MS, Skew};
 
 impl Access {
@@ -23,9 +23,9 @@ impl Access {
         Some(stored.ok()?.modified_ms)
     }
 
-    /// This machine's clock and the store's, by the wrap of a seed that was just stored.
-    pub(crate) async fn clocks_by_wrap(&self, seed: &Seed) -> Option<Clocks> {
-        let [name, _] = self.wrap_names(seed, seed.wraps.first()?);
+    /// This machine's clock and the store's, by the wrap of a sealing key that was just stored.
+    pub(crate) async fn clocks_by_wrap(&self, key: &SealingKey) -> Option<Clocks> {
+        let [name, _] = self.wrap_names(key, key.wraps.first()?);
         let stored = self.store().head(&name).await.ok()?;
         Some(Clocks { own_ms: self.clock().now_ms(), store_ms: Some(stored.modified_ms) })
     }

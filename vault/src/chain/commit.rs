@@ -128,7 +128,7 @@ impl Chain {
         let (number, digest) = (commit.number, sha256(bytes));
         Arc::make_mut(&mut self.state).apply(commit, digest)?;
         self.catalogue = catalogue.into();
-        self.access.set_known_wraps(&self.state.head().seeds);
+        self.access.set_known_wraps(&self.state.head().sealing_keys);
         remember(&mut self.recent, number, digest);
         Ok(CommitOutcome::Won(number))
     }
@@ -203,7 +203,7 @@ impl Chain {
         if !is_due && !super::gap::is_bridge(&draft.actions) {
             return Ok(None);
         }
-        let wraps = self.access.read_wraps(&self.head().seeds).await;
+        let wraps = self.access.read_wraps(&self.head().sealing_keys).await;
         let ledger = self.state.ledger(wraps);
         let object = self.access.put_message(ObjectKind::Ledger, &ledger).await?;
         draft.added.push(object.clone());

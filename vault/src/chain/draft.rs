@@ -2,7 +2,7 @@
 //! function that builds the commit from them.
 //!
 //! Only this file copies from commit to commit what must never get lost: vault, cluster, tag key,
-//! seeds, recovery key, timeline, stores, holds, pins and high-water mark.
+//! sealing keys, recovery key, timeline, stores, holds, pins and high-water mark.
 
 use super::catalogue::{Catalogue, CatalogueEdit};
 use super::rules;
@@ -10,7 +10,7 @@ use super::state::State;
 use crate::format::{ObjectId, WriterId};
 use crate::proto::{
     Action, AgentPolicy, CatalogueEntry, Claim, Commit, HighWater, Hold, LedgerRef, NodeIndex,
-    ObjectRef, Pin, RevisionLog, Seed, Timeline,
+    ObjectRef, Pin, RevisionLog, SealingKey, Timeline,
 };
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,10 +31,10 @@ pub struct Draft {
     /// Changes to the catalogue. The number and time of a new entry are set when the commit is
     /// built.
     pub catalogue: CatalogueEdit,
-    /// Seeds to add or to replace, by id.
-    pub seeds: Vec<Seed>,
-    /// Seeds to drop, by id.
-    pub dropped_seeds: Vec<Bytes>,
+    /// Sealing keys to add or to replace, by id.
+    pub sealing_keys: Vec<SealingKey>,
+    /// Sealing keys to drop, by id.
+    pub dropped_keys: Vec<Bytes>,
     /// A new timeline.
     pub timeline: Option<Timeline>,
     /// A high-water mark; the commit gets the higher of this and the head's.
@@ -115,7 +115,7 @@ impl Draft {
             removed: bytes(&self.removed),
             condemned: bytes(&self.condemned),
             swept: bytes(&self.swept),
-            seeds: self.seeds(&head.seeds),
+            sealing_keys: self.sealing_keys(&head.sealing_keys),
             high_water: higher(head.high_water, self.high_water),
             catalogue: catalogue.newest().to_vec(),
             pages: catalogue.references(),
@@ -152,18 +152,18 @@ impl Draft {
         edit
     }
 
-    fn seeds(&self, old: &[Seed]) -> Vec<Seed> {
-        let mut seeds: BTreeMap<Bytes, Seed> =
-            old.iter().map(|seed| (seed.seed_id.clone(), seed.clone())).collect();
-        for seed in &self.seeds {
-            seeds.insert(seed.seed_id.clone(), seed.clone());
+    fn sealing_keys(&self, old: &[SealingKey]) -> Vec<SealingKey> {
+        let mut sealing_keys: BTreeMap<Bytes, SealingKey> =
+            old.iter().map(|key| (key.id.clone(), key.clone())).collect();
+        for key in &self.sealing_keys {
+            sealing_keys.insert(key.id.clone(), key.clone());
         }
-        for id in &self.dropped_seeds {
-            seeds.remove(id);
+        for id in &self.dropped_keys {
+            sealing_keys.remove(id);
         }
-        let mut seeds: Vec<Seed> = seeds.into_values().collect();
-        seeds.sort_by(|a, b| (a.created_ms, &a.seed_id).cmp(&(b.created_ms, &b.seed_id)));
-        seeds
+        let mut sealing_keys: Vec<SealingKey> = sealing_keys.into_values().collect();
+        sealing_keys.sort_by(|a, b| (a.created_ms, &a.id).cmp(&(b.created_ms, &b.id)));
+        sealing_keys
     }
 }
 

@@ -24,7 +24,7 @@ use super::load::{self, Recent};
 use super::{Catalogue, Chain, ChainError, State, StoredCommit};
 use crate::chain::access::{Access, AccessError};
 use crate::format::{HEADER_BYTES, Header, ObjectId, ObjectName};
-use crate::proto::{CatalogueEntry, Commit, ObjectKind, ObjectRef, SeedKind};
+use crate::proto::{CatalogueEntry, Commit, ObjectKind, ObjectRef, SealingKeyKind};
 use crate::store::StoreError;
 use futures::StreamExt;
 use std::sync::Arc;
@@ -87,8 +87,8 @@ pub(super) async fn open(access: Arc<Access>) -> Result<Option<Chain>, ChainErro
     {
         return Ok(None);
     }
-    access.set_known_wraps(&head.commit.seeds);
-    access.seal_under_newest(&head.commit.seeds).await;
+    access.set_known_wraps(&head.commit.sealing_keys);
+    access.seal_under_newest(&head.commit.sealing_keys).await;
     let (write_guard, etags) = (head.write_guard, Default::default());
     if let Err((name, error)) = load::fold_up_to(&access, &head).await {
         add_gap(&mut gaps, Gap::of(name, error)?);
@@ -197,31 +197,31 @@ async fn read_head_only(
 }
 
 /// References to the bodies of `entries`. The catalogue has their digests, their own headers name
-/// the seeds. If a body's header cannot be read, the newest index seed is assumed; opening the body
-/// then shows whether it is damaged.
+/// the sealing keys. If a body's header cannot be read, the newest index key is assumed; opening
+/// the body then shows whether it is damaged.
 async fn bodies(
     access: &Access,
     head: &Commit,
     entries: Vec<CatalogueEntry>,
 ) -> Vec<(u64, ObjectRef)> {
-    let newest = head.seeds.iter().filter(|seed| seed.kind() == SeedKind::Index);
-    let newest = newest.max_by_key(|seed| seed.created_ms).map(|seed| seed.seed_id.clone());
+    let newest = head.sealing_keys.iter().filter(|key| key.kind() == SealingKeyKind::Index);
+    let newest = newest.max_by_key(|key| key.created_ms).map(|key| key.id.clone());
     let newest = &newest.unwrap_or_default();
     let body = |entry: CatalogueEntry| async move {
         let header = header(access, &entry).await;
-        let seeds = header.map(|header| {
-            let data = header.data_seed.map(|seed| seed.to_bytes());
-            (data.unwrap_or_default(), header.index_seed.to_bytes())
+        let sealing_keys = header.map(|header| {
+            let data = header.data_key.map(|key| key.to_bytes());
+            (data.unwrap_or_default(), header.index_key.to_bytes())
         });
-        let (data_seed_id, index_seed_id) =
-            seeds.unwrap_or_else(|| (bytes::Bytes::new(), newest.clone()));
+        let (data_key_id, index_key_id) =
+            sealing_keys.unwrap_or_else(|| (bytes::Bytes::new(), newest.clone()));
         let reference = ObjectRef {
             kind: ObjectKind::Body.into(),
             object_id: entry.body_id,
             size_bytes: entry.body_size_bytes,
             sha256: entry.body_sha256,
-            data_seed_id,
-            index_seed_id,
+            data_key_id,
+            index_key_id,
             pack: None,
         };
         (entry.number, reference)

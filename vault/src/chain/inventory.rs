@@ -4,7 +4,7 @@ use crate::chain::access::Access;
 use crate::chain::names::RANDOM_KINDS;
 use crate::chain::{Chain, Names};
 use crate::format::ROOT_NAME;
-use crate::proto::{ObjectKind, Seed};
+use crate::proto::{ObjectKind, SealingKey};
 use crate::store::{MAX_LISTED, ObjectInfo, ObjectVersion, Store, StoreError};
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -34,11 +34,11 @@ impl Item {
     }
 }
 
-/// Both copies of each wrap of a seed. `sizes`: their lengths, by name.
-pub(crate) fn wraps(access: &Access, seed: &Seed, sizes: &BTreeMap<String, u64>) -> Vec<Item> {
+/// Both copies of each wrap of a sealing key. `sizes`: their lengths, by name.
+pub(crate) fn wraps(access: &Access, key: &SealingKey, sizes: &BTreeMap<String, u64>) -> Vec<Item> {
     let mut items = Vec::new();
-    for wrap in seed.wraps.iter().chain(&seed.condemned_wraps) {
-        for (copy, name) in (0..).zip(access.wrap_names(seed, wrap)) {
+    for wrap in key.wraps.iter().chain(&key.condemned_wraps) {
+        for (copy, name) in (0..).zip(access.wrap_names(key, wrap)) {
             let needed = wrap.condemned_ms == 0 && copy < wrap.copies.max(1);
             let (proof, size_bytes) =
                 (Proof::Digest(wrap.sha256.clone()), sizes.get(&name).copied());
@@ -51,8 +51,8 @@ pub(crate) fn wraps(access: &Access, seed: &Seed, sizes: &BTreeMap<String, u64>)
 /// The wraps and the objects that the chain names. `sizes`: those of wraps, by name.
 pub(crate) fn objects(chain: &Chain, sizes: &BTreeMap<String, u64>) -> Vec<Item> {
     let access = chain.access();
-    let seeds = chain.head().seeds.iter();
-    let mut items = Vec::from_iter(seeds.flat_map(|seed| wraps(access, seed, sizes)));
+    let sealing_keys = chain.head().sealing_keys.iter();
+    let mut items = Vec::from_iter(sealing_keys.flat_map(|key| wraps(access, key, sizes)));
     items.extend(chain.state().objects().iter().map(|(id, stored)| Item {
         name: access.names().object(stored.object.kind(), *id),
         proof: Proof::Digest(stored.object.sha256.clone()),

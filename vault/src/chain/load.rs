@@ -38,7 +38,7 @@ impl Chain {
         // Starting from an older head would lose no data. But a writer's first attempt to commit
         // would fail, and a reader would miss the newest snapshots.
         let (folded, catalogue) = loop {
-            access.set_known_wraps(&head.commit.seeds);
+            access.set_known_wraps(&head.commit.sealing_keys);
             // A reader that has to wait holds nothing but its head.
             if let Some(ledger) = &head.commit.ledger {
                 access.reserve_memory(ledger).await;
@@ -58,7 +58,7 @@ impl Chain {
         let bare = |(_, error): (String, ChainError)| error;
         let ((state, recent), catalogue) = (folded.map_err(bare)?, catalogue.map_err(bare)?);
         check_kept(&state, &catalogue)?;
-        access.seal_under_newest(&state.head().seeds).await;
+        access.seal_under_newest(&state.head().sealing_keys).await;
         let (write_guard, gaps, etags) = (head.write_guard, Vec::new(), BTreeMap::new());
         let (state, catalogue) = (state.into(), catalogue.into());
         Ok(Chain { access, state, catalogue, read_boot_ms, recent, write_guard, gaps, etags })
@@ -90,10 +90,10 @@ impl Chain {
         if !is_same || !self.gaps.is_empty() {
             return None;
         }
-        access.set_known_wraps(&self.head().seeds);
+        access.set_known_wraps(&self.head().sealing_keys);
         let mut chain = Chain { access: access.clone(), ..self.clone() };
         chain.refresh().await.ok()?;
-        access.seal_under_newest(&chain.head().seeds).await;
+        access.seal_under_newest(&chain.head().sealing_keys).await;
         chain.etags = chain.check_earlier_commits().await.ok()?;
         let head = chain.head();
         let ledger = head.ledger.iter().map(|ledger| &ledger.object);
@@ -183,14 +183,14 @@ impl Chain {
         }
         let Some((state, recent)) = newer else {
             self.read_boot_ms = read_boot_ms;
-            self.access.set_known_wraps(&self.head().seeds);
+            self.access.set_known_wraps(&self.head().sealing_keys);
             return Ok(());
         };
         let catalogue = load_catalogue(&self.access, &self.catalogue, state.head()).await;
         let catalogue = catalogue.map_err(|(_, error)| error)?;
         check_kept(&state, &catalogue)?;
-        self.access.set_known_wraps(&state.head().seeds);
-        self.access.seal_under_newest(&state.head().seeds).await;
+        self.access.set_known_wraps(&state.head().sealing_keys);
+        self.access.seal_under_newest(&state.head().sealing_keys).await;
         let access = self.access.clone();
         let (gaps, etags) = (Vec::new(), std::mem::take(&mut self.etags));
         let (state, catalogue) = (state.into(), catalogue.into());
@@ -278,8 +278,8 @@ pub(super) async fn read(
         AccessError::Format(error) if error.is_damage() => {
             ChainError::Damaged { name, detail: error.to_string() }
         }
-        // The header's seed id is not encrypted. If no wrap has that id, it is more likely that the
-        // id is damaged than that the wraps are lost.
+        // The header's index key id is not encrypted. If no wrap has that id, it is more likely
+        // that the id is damaged than that the wraps are lost.
         error @ AccessError::NoWrap { .. } => {
             ChainError::Damaged { name, detail: error.to_string() }
         }

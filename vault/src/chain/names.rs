@@ -1,8 +1,8 @@
 //! The names of one cluster's objects, and the ids that such names contain.
 
 use crate::format::{
-    ClusterId, ObjectId, SeedId, WrapId, cluster_prefix, commit_name, hex, hint_name, object_name,
-    parse_commit_name, status_name, wrap_folders, wrap_names,
+    ClusterId, ObjectId, SealingKeyId, WrapId, cluster_prefix, commit_name, hex, hint_name,
+    object_name, parse_commit_name, status_name, wrap_folders, wrap_names,
 };
 use crate::proto::{LogEpoch, ObjectKind};
 
@@ -68,16 +68,16 @@ impl Names {
         format!("{}bundle", cluster_prefix(self.cluster))
     }
 
-    /// The name of the bundle that ends with this log object. The data seed stands for the epoch,
+    /// The name of the bundle that ends with this log object. The data key stands for the epoch,
     /// whose number can be used again after a rollback.
     pub fn bundle(&self, epoch: &LogEpoch, number: u64) -> String {
-        format!("{}/{}-{number:020}", self.bundles(), hex(&epoch.data_seed_id))
+        format!("{}/{}-{number:020}", self.bundles(), hex(&epoch.data_key_id))
     }
 
-    /// The data seed and the number in the name of a bundle.
-    pub(crate) fn parse_bundle(&self, name: &str) -> Option<(SeedId, u64)> {
-        let (seed, number) = name.strip_prefix(&(self.bundles() + "/"))?.split_once('-')?;
-        Some((seed.parse().ok()?, number.parse().ok()?))
+    /// The data key and the number in the name of a bundle.
+    pub(crate) fn parse_bundle(&self, name: &str) -> Option<(SealingKeyId, u64)> {
+        let (key, number) = name.strip_prefix(&(self.bundles() + "/"))?.split_once('-')?;
+        Some((key.parse().ok()?, number.parse().ok()?))
     }
 
     /// The name of an object with a random id.
@@ -106,21 +106,21 @@ impl Names {
         wrap_folders(self.cluster)
     }
 
-    /// The folders of one seed's wraps.
-    pub fn seed(&self, seed: SeedId) -> [String; 2] {
-        self.keys().map(|folder| format!("{folder}/{seed}"))
+    /// The folders of one sealing key's wraps.
+    pub fn sealing_key(&self, key: SealingKeyId) -> [String; 2] {
+        self.keys().map(|folder| format!("{folder}/{key}"))
     }
 
     /// Both names of one wrap.
-    pub fn wrap(&self, seed: SeedId, wrap: WrapId) -> [String; 2] {
-        wrap_names(self.cluster, seed, wrap)
+    pub fn wrap(&self, key: SealingKeyId, wrap: WrapId) -> [String; 2] {
+        wrap_names(self.cluster, key, wrap)
     }
 
     /// Whether this is the name of a wrap, in either folder.
     pub fn is_wrap(&self, name: &str) -> bool {
         let below = |folder: &String| name.strip_prefix(folder)?.strip_prefix('/');
         self.keys().iter().find_map(below).and_then(|rest| rest.split_once('/')).is_some_and(
-            |(seed, wrap)| seed.parse::<SeedId>().is_ok() && wrap.parse::<WrapId>().is_ok(),
+            |(key, wrap)| key.parse::<SealingKeyId>().is_ok() && wrap.parse::<WrapId>().is_ok(),
         )
     }
 
@@ -187,13 +187,15 @@ mod tests {
             "vault",
             &names.hint(),
             &names.status(),
-            &names.seed(SeedId::from_bytes(&[1; 16]).unwrap())[0],
+            &names.sealing_key(SealingKeyId::from_bytes(&[1; 16]).unwrap())[0],
         ] {
             assert_eq!(names.parse_object(other), None, "{other}");
             assert!(!names.is_wrap(other), "{other}");
         }
-        let wrap = names
-            .wrap(SeedId::from_bytes(&[1; 16]).unwrap(), WrapId::from_bytes(&[2; 16]).unwrap());
+        let wrap = names.wrap(
+            SealingKeyId::from_bytes(&[1; 16]).unwrap(),
+            WrapId::from_bytes(&[2; 16]).unwrap(),
+        );
         assert!(wrap[0] != wrap[1] && wrap.iter().all(|name| names.is_wrap(name)));
         assert!(wrap.iter().all(|name| names.parse_object(name).is_none()));
     }

@@ -24,7 +24,7 @@ pub type Digest = [u8; 32];
 /// An object that exists in the store according to the chain.
 #[derive(Debug, Clone, PartialEq)]
 pub struct StoredObject {
-    /// Kind, size, digest, seeds.
+    /// Kind, size, digest, sealing keys.
     pub object: ObjectRef,
     /// The commit that brought it into the live set.
     pub added: u64,
@@ -174,10 +174,10 @@ impl State {
         self.objects.iter().filter(|(_, stored)| stored.removed.is_none())
     }
 
-    /// The ids of the data seeds that existing objects name, those of the log included.
-    pub fn data_seeds(&self) -> BTreeSet<&bytes::Bytes> {
-        let log = self.head.log_epochs().iter().map(|epoch| &epoch.data_seed_id);
-        self.objects.values().map(|stored| &stored.object.data_seed_id).chain(log).collect()
+    /// The ids of the data keys that existing objects name, those of the log included.
+    pub fn data_keys(&self) -> BTreeSet<&bytes::Bytes> {
+        let log = self.head.log_epochs().iter().map(|epoch| &epoch.data_key_id);
+        self.objects.values().map(|stored| &stored.object.data_key_id).chain(log).collect()
     }
 
     /// Applies the next commit, whose stored bytes have the digest `sha256`. On an error nothing

@@ -1,65 +1,66 @@
-//! The data seed of one writer's run. It is wrapped and stored before it seals anything.
+//! The data key of one writer's run. It is wrapped and stored before it seals anything.
 //!
-//! A seed that a prune has retired, or that was not committed within 6 hours, is not used again.
-//! Its wraps are stored and read back before a commit names it.
+//! A data key that a prune has retired, or that was not committed within 6 hours, is not used
+//! again. Its wraps are stored and read back before a commit names it.
 
 use crate::chain::Chain;
 use crate::chain::access::AccessError;
 use crate::chain::rules::{OPERATION_LIMIT_MS, RECHECK_AFTER_MS};
-use crate::format::keys::DataSeed;
+use crate::format::keys::DataKey;
 use crate::proto;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The data seed of a run.
+/// The data key of a run.
 #[derive(Debug)]
 pub struct WriterKeys {
-    data: DataSeed,
-    seed: proto::Seed,
+    data: DataKey,
+    sealing_key: proto::SealingKey,
     made_boot_ms: i64,
     committed: AtomicBool,
 }
 
 impl WriterKeys {
-    /// Creates a data seed and stores its wraps. While the KMS is down, it takes a spare seed.
+    /// Creates a data key and stores its wraps. While the KMS is down, it takes a spare one.
     pub async fn create(chain: &Chain) -> Result<WriterKeys, AccessError> {
         let access = chain.access();
         // The age counts from before the upload of the wraps: the store's response may take longer
         // than orphans are kept.
         let made_boot_ms = access.clock().boot_ms();
-        let mut data = DataSeed::random(&mut **access.entropy());
-        let mut wrapped = access.wrap_with(access.providers(), data.seed()).await;
+        let mut data = DataKey::random(&mut **access.entropy());
+        let mut wrapped = access.wrap_with(access.providers(), data.sealing_key()).await;
         if wrapped.as_ref().is_err_and(AccessError::is_kms)
             && let Some((spare, wrap)) = access.take_spare(chain.head())
         {
             (data, wrapped) = (spare, Ok(wrap));
         }
-        let seed = access.store_wrapped_seed(data.seed(), wrapped).await?;
-        access.add_seed(data.seed().clone());
-        Ok(WriterKeys { data, seed, made_boot_ms, committed: AtomicBool::new(false) })
+        let sealing_key = access.store_wrapped_key(data.sealing_key(), wrapped).await?;
+        access.add_key(data.sealing_key().clone());
+        Ok(WriterKeys { data, sealing_key, made_boot_ms, committed: AtomicBool::new(false) })
     }
 
-    /// The seed.
-    pub fn data(&self) -> &DataSeed {
+    /// The data key.
+    pub fn data(&self) -> &DataKey {
         &self.data
     }
 
-    /// The seed's entry in a commit.
-    pub fn seed(&self) -> &proto::Seed {
-        &self.seed
+    /// Its entry in a commit.
+    pub fn sealing_key(&self) -> &proto::SealingKey {
+        &self.sealing_key
     }
 
-    /// Records that a commit which names the seed was stored.
+    /// Records that a commit which names the data key was stored.
     pub(crate) fn mark_committed(&self) {
         self.committed.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the seed may still seal objects, given `chain`'s head.
+    /// Whether the data key may still seal objects, given `chain`'s head.
     pub fn is_usable(&self, chain: &Chain) -> bool {
-        let listed = chain.head().seeds.iter().find(|seed| seed.seed_id == self.seed.seed_id);
+        let listed = chain.head().sealing_keys.iter().find(|key| key.id == self.sealing_key.id);
         match listed {
-            // A retired seed has no wraps in use. Only seeds that are older than a week and that no
-            // object names are retired, so this hardly happens within an operation of six hours.
-            Some(seed) => !seed.wraps.is_empty(),
+            // A retired data key has no wraps in use. Only those that are older than a week and
+            // that no object names are retired, so this hardly happens within an operation of six
+            // hours.
+            Some(key) => !key.wraps.is_empty(),
             None => {
                 let age = chain.access().clock().boot_ms() - self.made_boot_ms;
                 !self.committed.load(Ordering::Relaxed) && (0..OPERATION_LIMIT_MS).contains(&age)
@@ -75,8 +76,8 @@ impl WriterKeys {
         if self.committed.load(Ordering::Relaxed) || age <= RECHECK_AFTER_MS {
             return Ok(());
         }
-        for wrap in &self.seed.wraps {
-            for name in access.wrap_names(&self.seed, wrap) {
+        for wrap in &self.sealing_key.wraps {
+            for name in access.wrap_names(&self.sealing_key, wrap) {
                 access.store().head(&name).await?;
             }
         }

@@ -77,10 +77,10 @@ impl Chain {
             |it: &&StoredObject| it.object.kind() == ObjectKind::Files && it.condemned.is_none();
         let mut kept: Vec<_> = self.state().objects().values().filter(is_kept).collect();
         // A bridge gives the same beginning to all versions whose commits are lost. Each version
-        // has a seed of its own, whose age orders them.
-        let seeds = self.head().seeds.iter().map(|seed| (&seed.seed_id, seed.created_ms));
-        let created_ms = BTreeMap::from_iter(seeds);
-        kept.sort_by_key(|it| Reverse((it.added, created_ms.get(&it.object.data_seed_id))));
+        // has a data key of its own, whose age orders them.
+        let sealing_keys = self.head().sealing_keys.iter().map(|key| (&key.id, key.created_ms));
+        let created_ms = BTreeMap::from_iter(sealing_keys);
+        kept.sort_by_key(|it| Reverse((it.added, created_ms.get(&it.object.data_key_id))));
         // A chain with a gap knows only what its head lists.
         let listed = self.head().node_files.iter().flat_map(|index| index.versions.iter().rev());
         let listed = listed.filter_map(|it| it.object.as_ref()).filter(|_| !self.gaps().is_empty());
@@ -92,7 +92,7 @@ impl Chain {
         let access = self.access();
         let damaged = |detail| ChainError::Damaged { name: access.names().folder(), detail };
         let name = access.names().object(ObjectKind::Files, object_id(object).map_err(damaged)?);
-        access.ensure_seeds(object).await?;
+        access.ensure_keys(object).await?;
         let bytes = access.store().get(&name, object.size_bytes.min(MESSAGE_LIMIT)).await?;
         let expected = access.expected(ObjectKind::Files, Some(object));
         Ok(open_files(&bytes, &expected, &access.keyring()).map_err(AccessError::from)?)
@@ -132,7 +132,8 @@ impl Vault {
                 object: Some(object.clone()),
                 replaced_number: 0,
             });
-            (draft.added, draft.seeds) = (vec![object.clone()], vec![keys.seed().clone()]);
+            (draft.added, draft.sealing_keys) =
+                (vec![object.clone()], vec![keys.sealing_key().clone()]);
             release_replaced(&mut draft, chain, index);
             Ok(Some(draft))
         };
@@ -145,7 +146,7 @@ impl Vault {
         keys: &WriterKeys,
     ) -> Result<ObjectRef, ChainError> {
         let access = self.access();
-        let index = access.sealing_seed().ok_or(ChainError::ReadOnly)?;
+        let index = access.current_index_key().ok_or(ChainError::ReadOnly)?;
         let context = ObjectContext { data: Some(keys.data()), ..access.context(&index) };
         let new = NewObject::random(&mut **access.entropy());
         let name = access.names().object(ObjectKind::Files, new.id());

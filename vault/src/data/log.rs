@@ -47,7 +47,7 @@ pub use tail::{LogTail, STAND_IN_TTL_SECONDS, Until};
 pub use times::TimeDoubt;
 pub use writer::{LogWriter, NewEpoch, SealedLog, store_verified};
 
-/// After this time a writer begins a new epoch, which brings a new data seed.
+/// After this time a writer begins a new epoch, which brings a new data key.
 pub const LONGEST_EPOCH: std::time::Duration = std::time::Duration::from_secs(30 * 86_400);
 
 /// The longest window of a log that is not packed.

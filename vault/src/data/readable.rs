@@ -1,5 +1,5 @@
 //! Keeps a vault readable with the key file alone: the root exists, and the first configured key
-//! opens every seed. Agents and `backup` see to that before they commit.
+//! opens every sealing key. Agents and `backup` see to that before they commit.
 //!
 //! Wraps are only added, so a key file that was changed by mistake destroys nothing. A wrap that
 //! the store has lost is replaced, and only by one under the same key. A rewrap retires the others.
@@ -11,9 +11,11 @@ use crate::chain::draft::Draft;
 use crate::chain::{Chain, ChainError};
 use crate::data::vault::Vault;
 use crate::format::keys::{KeyName, Keyring, ProviderKind, ServiceError};
-use crate::format::{ClearError, MAX_CLEAR_BYTES, ROOT_NAME, SeedId, decode_root, encode_root};
+use crate::format::{
+    ClearError, MAX_CLEAR_BYTES, ROOT_NAME, SealingKeyId, decode_root, encode_root,
+};
 use crate::proto::action::Kind;
-use crate::proto::{Seed, SeedKind};
+use crate::proto::{SealingKey, SealingKeyKind};
 use crate::store::StoreError;
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
@@ -22,7 +24,7 @@ use wraps::{Added, Depth, Lack};
 
 /// The time between two checks of all wraps. Those in between read only what a backup needs.
 const FULL_CHECK_EVERY_MS: i64 = 86_400_000;
-/// Seeds whose wraps are read at the same time.
+/// Sealing keys whose wraps are read at the same time.
 const WINDOW: usize = 16;
 
 /// What [`Vault::ensure_readable`] has written.
@@ -30,7 +32,7 @@ const WINDOW: usize = 16;
 pub struct KeyRepair {
     /// Whether the root was missing or damaged.
     pub has_written_root: bool,
-    /// The number of seeds with a new wrap.
+    /// The number of sealing keys with a new wrap.
     pub wrapped: usize,
     /// The first key, unless a KMS has not told its key id.
     pub first_key: Option<KeyName>,
@@ -45,13 +47,14 @@ pub struct KeyRepair {
 pub(super) struct KeyChecks {
     /// When all wraps were last read, by the clock that counts from the boot.
     full_check_ms: Option<i64>,
-    /// The seeds that neither the configured keys nor this process can open.
+    /// The sealing keys that neither the configured keys nor this process can open.
     pub(super) locked: BTreeSet<Bytes>,
 }
 
 impl Vault {
-    /// Writes the root and the wraps that are missing. `held`: further seeds that this process has
-    /// in memory. The next snapshot stores again what lies under a seed that cannot be opened.
+    /// Writes the root and the wraps that are missing. `held`: further sealing keys that this
+    /// process has in memory. The next snapshot stores again what lies under a sealing key that
+    /// cannot be opened.
     ///
     /// # Errors
     /// The store or the first key fails, so that a new backup would not open.
@@ -73,23 +76,23 @@ impl Vault {
         let is_full = !self.writer().key_checks.full_check_ms.is_some_and(is_recent);
         let was_known = is_known_key(self.chain(), &first);
         let (mut added, mut locked) = (BTreeMap::new(), BTreeSet::new());
-        for (seed, lack) in self.lacking_seeds(&first, held, is_full).await? {
-            let is_sealing = is_sealing(&access, &seed);
+        for (key, lack) in self.lacking_sealing_keys(&first, held, is_full).await? {
+            let is_sealing = is_sealing(&access, &key);
             let outcome = match &repair.kms_failure {
-                None => wraps::add(&access, held, (&seed, &lack), &first).await,
+                None => wraps::add(&access, held, (&key, &lack), &first).await,
                 Some(_) => Ok(Added::Nothing),
             };
             match outcome {
                 Ok(Added::Wraps(wraps)) => {
-                    added.insert(seed.seed_id.clone(), wraps);
+                    added.insert(key.id.clone(), wraps);
                     continue;
                 }
-                Ok(Added::Locked) => drop(locked.insert(seed.seed_id.clone())),
+                Ok(Added::Locked) => drop(locked.insert(key.id.clone())),
                 Ok(Added::Nothing) => {}
                 Err(error) if error.is_kms() => repair.kms_failure = Some(error),
                 Err(error) => return Err(error.into()),
             }
-            locked.extend(lack.is_unreadable.then(|| seed.seed_id.clone()));
+            locked.extend(lack.is_unreadable.then(|| key.id.clone()));
             if let Some(error) = repair.kms_failure.take_if(|_| is_sealing && lack.is_unreadable) {
                 return Err(error.into());
             }
@@ -98,11 +101,13 @@ impl Vault {
             let reason = format!("added wrapped keys for {first}");
             let now_ms = access.clock().now_ms();
             let draft = |chain: &Chain| {
-                let listed = chain.head().seeds.iter();
-                let changed =
-                    listed.filter_map(|seed| added.get(&seed.seed_id)?.apply(seed, now_ms));
-                let draft = Draft { seeds: changed.collect(), ..Draft::of(Kind::Seed, 0, &reason) };
-                repair.wrapped = draft.seeds.len();
+                let listed = chain.head().sealing_keys.iter();
+                let changed = listed.filter_map(|key| added.get(&key.id)?.apply(key, now_ms));
+                let draft = Draft {
+                    sealing_keys: changed.collect(),
+                    ..Draft::of(Kind::SealingKey, 0, &reason)
+                };
+                repair.wrapped = draft.sealing_keys.len();
                 Ok((repair.wrapped > 0).then_some(draft))
             };
             self.small_commit_in(operation, draft).await?;
@@ -114,14 +119,14 @@ impl Vault {
         if is_full && repair.kms_failure.is_none() {
             *checks = KeyChecks { full_check_ms: Some(now_ms), locked };
         } else {
-            checks.locked.retain(|seed| !added.contains_key(seed));
+            checks.locked.retain(|key| !added.contains_key(key));
             checks.locked.extend(locked);
         }
         Ok(repair)
     }
 
     /// Does in advance what the next backup or log epoch would need the KMS for: opens the data
-    /// seeds that they read, and has spare seeds wrapped.
+    /// sealing keys that they read, and has spare data keys wrapped.
     ///
     /// # Errors
     /// The store or the KMS fails.
@@ -133,11 +138,11 @@ impl Vault {
         }
         access.renew_spares().await?;
         let needed = needed_by_next_backup(self.chain()).into_iter();
-        for id in Vec::from_iter(needed.flat_map(|id| SeedId::from_bytes(id))) {
-            match access.ensure_seed(id).await {
+        for id in Vec::from_iter(needed.flat_map(|id| SealingKeyId::from_bytes(id))) {
+            match access.ensure_key(id).await {
                 Err(AccessError::Store(error)) if error.is_temporary() => return Err(error.into()),
                 Err(error) if error.is_kms() => return Err(error),
-                // The next backup stores again what lies under a seed that does not open.
+                // The next backup stores again what lies under a sealing key that does not open.
                 Ok(()) | Err(_) => {}
             }
         }
@@ -160,42 +165,42 @@ impl Vault {
         Ok(is_known)
     }
 
-    /// The seeds that lack a wrap. Those that were found locked count only in a full check, or if
-    /// they are `held` or another writer has wrapped them by now.
-    async fn lacking_seeds(
+    /// The sealing keys that lack a wrap. Those that were found locked count only in a full check,
+    /// or if they are `held` or another writer has wrapped them by now.
+    async fn lacking_sealing_keys(
         &self,
         first: &KeyName,
         held: &Keyring,
         is_full: bool,
-    ) -> Result<Vec<(Seed, Lack)>, StoreError> {
-        let seeds = self.head().seeds.clone();
+    ) -> Result<Vec<(SealingKey, Lack)>, StoreError> {
+        let sealing_keys = self.head().sealing_keys.clone();
         self.writer().key_checks.locked.retain(|id| {
-            let is_listed = |seed: &Seed| seed.wraps.iter().any(|wrap| first.has_made(wrap));
-            seeds.iter().any(|seed| seed.seed_id == id && !is_listed(seed))
+            let is_listed = |key: &SealingKey| key.wraps.iter().any(|wrap| first.has_made(wrap));
+            sealing_keys.iter().any(|key| key.id == id && !is_listed(key))
         });
         let (access, needed) = (self.access(), needed_by_next_backup(self.chain()));
-        let is_due = |seed: &&Seed| {
+        let is_due = |key: &&SealingKey| {
             let is_held =
-                SeedId::from_bytes(&seed.seed_id).is_ok_and(|id| held.seed(&id).is_some());
-            let is_locked = self.writer().key_checks.locked.contains(&seed.seed_id);
-            !seed.wraps.is_empty() && (is_full || is_held || !is_locked)
+                SealingKeyId::from_bytes(&key.id).is_ok_and(|id| held.sealing_key(&id).is_some());
+            let is_locked = self.writer().key_checks.locked.contains(&key.id);
+            !key.wraps.is_empty() && (is_full || is_held || !is_locked)
         };
-        let due = Vec::from_iter(seeds.iter().filter(is_due));
+        let due = Vec::from_iter(sealing_keys.iter().filter(is_due));
         let mut lacking = Vec::new();
         for chunk in due.chunks(WINDOW) {
             let mut reads = Vec::new();
-            for seed in chunk {
+            for key in chunk {
                 let depth = if is_full {
                     Depth::AllWraps
-                } else if seed.kind() == SeedKind::Index || needed.contains(&seed.seed_id) {
+                } else if key.kind() == SealingKeyKind::Index || needed.contains(&key.id) {
                     Depth::FirstKey
                 } else {
                     Depth::Head
                 };
-                reads.push(wraps::examine(access, seed, first, depth));
+                reads.push(wraps::examine(access, key, first, depth));
             }
             let found = chunk.iter().zip(try_join_all(reads).await?);
-            lacking.extend(found.filter_map(|(seed, lack)| Some(((*seed).clone(), lack?))));
+            lacking.extend(found.filter_map(|(key, lack)| Some(((*key).clone(), lack?))));
         }
         Ok(lacking)
     }
@@ -227,8 +232,9 @@ impl Vault {
         Ok(true)
     }
 
-    /// Says so if a key other than the first has opened a seed for this process, or if a KMS has
-    /// needed an earlier version of its key for that. Call it after the seeds were opened.
+    /// Says so if a key other than the first has opened a sealing key for this process, or if a KMS
+    /// has needed an earlier version of its key for that. Call it after the sealing keys were
+    /// opened.
     #[crate::boxed]
     pub async fn old_key_problem(&self) -> Option<String> {
         let providers = self.access().providers();
@@ -237,10 +243,10 @@ impl Vault {
         }
         let first = providers.first_key().await.unwrap_or_else(|_| providers.first_name());
         let mut needed = BTreeSet::new();
-        for seed in self.head().seeds.iter().filter(|seed| !seed.wraps.is_empty()) {
-            let id = SeedId::from_bytes(&seed.seed_id).ok();
+        for key in self.head().sealing_keys.iter().filter(|key| !key.wraps.is_empty()) {
+            let id = SealingKeyId::from_bytes(&key.id).ok();
             let Some(opener) = id.and_then(|id| self.access().opener(id)) else { continue };
-            let is_listed = seed.wraps.iter().any(|wrap| first.has_made(wrap));
+            let is_listed = key.wraps.iter().any(|wrap| first.has_made(wrap));
             let is_by_first_key = opener.is_first && is_listed;
             if !is_by_first_key && !opener.is_recovery_key() {
                 needed.insert(opener.key.to_string());
@@ -257,25 +263,25 @@ impl Vault {
     }
 
     /// The snapshots that another process with these keys could not open, each with the reason.
-    /// The seeds in this one's memory do not count.
+    /// The sealing keys in this one's memory do not count.
     ///
     /// # Errors
     /// The store fails.
     #[crate::boxed]
     pub async fn locked_snapshots(&self) -> Result<BTreeMap<u64, String>, StoreError> {
         let snapshots = self.chain().catalogue().numbers();
-        let mut needed_by = BTreeMap::<SeedId, BTreeSet<u64>>::new();
+        let mut needed_by = BTreeMap::<SealingKeyId, BTreeSet<u64>>::new();
         for stored in self.chain().state().objects().values() {
             let numbers = stored.needed_by(&snapshots);
-            let seeds = [&stored.object.data_seed_id, &stored.object.index_seed_id];
-            for seed in seeds.into_iter().flat_map(|seed| SeedId::from_bytes(seed)) {
-                needed_by.entry(seed).or_default().extend(&numbers);
+            let sealing_keys = [&stored.object.data_key_id, &stored.object.index_key_id];
+            for key in sealing_keys.into_iter().flat_map(|key| SealingKeyId::from_bytes(key)) {
+                needed_by.entry(key).or_default().extend(&numbers);
             }
         }
         let needed = Vec::from_iter(needed_by.iter().filter(|(_, numbers)| !numbers.is_empty()));
         let mut locked = BTreeMap::new();
         for chunk in needed.chunks(WINDOW) {
-            let tries = Vec::from_iter(chunk.iter().map(|(id, _)| self.access().try_seed(**id)));
+            let tries = Vec::from_iter(chunk.iter().map(|(id, _)| self.access().try_key(**id)));
             for ((_, numbers), tried) in chunk.iter().zip(join_all(tries).await) {
                 let reason = match tried {
                     Ok(()) => continue,
@@ -293,41 +299,47 @@ impl Vault {
         Ok(locked)
     }
 
-    /// The seeds in use that the first key does not open, by the wraps in the store. Seeds with no
-    /// wrap under any other key are not read.
-    pub(crate) async fn seeds_without_first_key(&self) -> Result<BTreeSet<Bytes>, StoreError> {
+    /// The sealing keys in use that the first key does not open, by the wraps in the store. Sealing
+    /// keys with no wrap under any other key are not read.
+    pub(crate) async fn sealing_keys_without_first_key(
+        &self,
+    ) -> Result<BTreeSet<Bytes>, StoreError> {
         let access = self.access();
         let first: Result<KeyName, ServiceError> = access.providers().first_key().await;
         let mut lacking = BTreeSet::new();
-        for seed in self.head().seeds.iter().filter(|seed| !seed.wraps.is_empty()) {
+        for key in self.head().sealing_keys.iter().filter(|key| !key.wraps.is_empty()) {
             let is_opened = match &first {
-                Ok(first) if wraps::has_only(seed, first) => true,
+                Ok(first) if wraps::has_only(key, first) => true,
                 Ok(first) => {
-                    let lack = wraps::examine(access, seed, first, Depth::FirstKey).await?;
+                    let lack = wraps::examine(access, key, first, Depth::FirstKey).await?;
                     lack.is_none_or(|lack| !lack.first_key)
                 }
                 Err(_) => false,
             };
-            lacking.extend((!is_opened).then(|| seed.seed_id.clone()));
+            lacking.extend((!is_opened).then(|| key.id.clone()));
         }
         Ok(lacking)
     }
 }
 
-/// The data seeds of the newest snapshot, of the nodes' files and of the log's newest epoch.
+/// The data keys of the newest snapshot, of the nodes' files and of the log's newest epoch.
 fn needed_by_next_backup(chain: &Chain) -> BTreeSet<&Bytes> {
     let live = chain.state().live().filter(|(_, stored)| stored.object.pack.is_none());
-    let epoch = chain.head().log_epochs().last().map(|epoch| &epoch.data_seed_id);
-    live.map(|(_, stored)| &stored.object.data_seed_id).chain(epoch).collect()
+    let epoch = chain.head().log_epochs().last().map(|epoch| &epoch.data_key_id);
+    live.map(|(_, stored)| &stored.object.data_key_id).chain(epoch).collect()
 }
 
-/// Whether new commits are sealed under this seed.
-fn is_sealing(access: &Access, seed: &Seed) -> bool {
-    access.sealing_seed().is_some_and(|sealing| sealing.id().to_bytes() == seed.seed_id)
+/// Whether new commits are sealed under this key.
+fn is_sealing(access: &Access, key: &SealingKey) -> bool {
+    access.current_index_key().is_some_and(|sealing| sealing.id().to_bytes() == key.id)
 }
 
-/// Whether the head lists a wrap of the sealing seed under this key.
+/// Whether the head lists a wrap of the current index key under this key.
 fn is_known_key(chain: &Chain, key: &KeyName) -> bool {
-    let mut sealing = chain.head().seeds.iter().filter(|seed| is_sealing(chain.access(), seed));
-    sealing.any(|seed| seed.wraps.iter().any(|wrap| key.has_made(wrap)))
+    let mut sealing = chain
+        .head()
+        .sealing_keys
+        .iter()
+        .filter(|sealing_key| is_sealing(chain.access(), sealing_key));
+    sealing.any(|sealing_key| sealing_key.wraps.iter().any(|wrap| key.has_made(wrap)))
 }

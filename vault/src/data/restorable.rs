@@ -14,7 +14,7 @@ pub(crate) use damage::{Faults, list_objects};
 use crate::chain::{Chain, ChainError};
 use crate::data::log::{Log, Obstacle, Place, Route};
 use crate::data::snapshot::SnapshotError;
-use crate::format::SeedId;
+use crate::format::SealingKeyId;
 use crate::proto::{CatalogueEntry, LogEpoch};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -246,7 +246,7 @@ impl Restorable {
     /// Fails unless the available keys open all that the newest state needs.
     pub async fn check_keys(&self, chain: &Chain) -> Result<(), ChainError> {
         let Some(Span { base, route }) = &self.newest else { return Ok(()) };
-        open_seeds(chain, base, |listed| route.epochs().any(|epoch| epoch == listed.epoch)).await
+        open_keys(chain, base, |listed| route.epochs().any(|epoch| epoch == listed.epoch)).await
     }
 
     /// The last object of the log, if the newest state ends with it.
@@ -329,31 +329,31 @@ async fn sound_span(chain: &Chain, log: &Log, base: &CatalogueEntry) -> Option<S
     route.obstacle.is_none().then(|| Span { base: base.clone(), route })
 }
 
-/// Opens the seeds of a snapshot and of some epochs.
-async fn open_seeds(
+/// Opens the sealing keys of a snapshot and of some epochs.
+async fn open_keys(
     chain: &Chain,
     base: &CatalogueEntry,
     is_wanted: impl Fn(&LogEpoch) -> bool,
 ) -> Result<(), ChainError> {
     let needed = chain.state().objects().values().filter(|one| one.is_part_of(base.number));
-    let mut seeds: Vec<&Bytes> =
-        needed.flat_map(|one| [&one.object.data_seed_id, &one.object.index_seed_id]).collect();
+    let mut sealing_keys: Vec<&Bytes> =
+        needed.flat_map(|one| [&one.object.data_key_id, &one.object.index_key_id]).collect();
     let epochs = chain.head().log_epochs().iter().filter(|listed| is_wanted(listed));
-    seeds.extend(epochs.map(|listed| &listed.data_seed_id));
-    seeds.sort();
-    seeds.dedup();
-    let ids = seeds.into_iter().filter_map(|seed| SeedId::from_bytes(seed).ok());
-    try_join_all(ids.map(|id| chain.access().ensure_seed(id))).await?;
+    sealing_keys.extend(epochs.map(|listed| &listed.data_key_id));
+    sealing_keys.sort();
+    sealing_keys.dedup();
+    let ids = sealing_keys.into_iter().filter_map(|key| SealingKeyId::from_bytes(key).ok());
+    try_join_all(ids.map(|id| chain.access().ensure_key(id))).await?;
     Ok(())
 }
 
-/// Opens the seeds that the newest state is likely to need, so that a reader does not wait for them
-/// one after the other. Errors show when a seed is needed.
+/// Opens the sealing keys that the newest state is likely to need, so that a reader does not wait
+/// for them one after the other. Errors show when a sealing key is needed.
 #[crate::boxed]
-pub async fn open_newest_seeds(chain: &Chain) {
+pub async fn open_newest_keys(chain: &Chain) {
     if let Some(latest) = chain.catalogue().latest() {
         let newest = chain.head().epoch;
-        drop(open_seeds(chain, latest, |listed| listed.epoch == newest).await);
+        drop(open_keys(chain, latest, |listed| listed.epoch == newest).await);
     }
 }
 

@@ -71,9 +71,9 @@ pub enum SnapshotError {
         /// How often.
         times: u32,
     },
-    /// A prune retired the backup's data seed while it was in use.
+    /// A prune retired the backup's data key while it was in use.
     #[error("a prune retired the data key of this backup; run the backup again, it gets a new one")]
-    SeedRetired,
+    DataKeyRetired,
     /// There is no such snapshot.
     #[error("snapshot {number} does not exist{}", why_missing(*.was_there))]
     NoSnapshot {
@@ -117,8 +117,8 @@ impl SnapshotError {
     /// Whether an object is missing or damaged, so that trying again doesn't help.
     pub fn is_loss(&self) -> bool {
         match self {
-            // `NoWrap` is no loss: only a listing shows no wrap for the seed. The listing may be
-            // out of date, and the backup is tried again.
+            // `NoWrap` is no loss: only a listing shows no wrap for the sealing key. The listing
+            // may be out of date, and the backup is tried again.
             SnapshotError::Chain(ChainError::Keys(AccessError::WrapsGone { .. })) => true,
             SnapshotError::Chain(error) => error.is_loss(),
             _ => false,
@@ -212,7 +212,7 @@ pub(crate) fn body_reference(chain: &Chain, entry: &CatalogueEntry) -> Option<Ob
 }
 
 /// Reads and opens a snapshot's body and checks that it belongs to the snapshot's commit. Needs
-/// only the index seed.
+/// only the index key.
 pub(crate) async fn read_body(
     chain: &Chain,
     entry: &CatalogueEntry,
@@ -222,7 +222,7 @@ pub(crate) async fn read_body(
     let reference = body_reference(chain, entry).ok_or_else(|| SnapshotError::Base {
         detail: format!("the catalogue and the chain name different bodies for snapshot {number}"),
     })?;
-    access.ensure_index_seed(&reference).await?;
+    access.ensure_index_key(&reference).await?;
     let name = body_name(access, entry)?;
     access.store().keep(&name, reference.size_bytes, &reference.sha256).await;
     let bytes = access.store().get(&name, reference.size_bytes).await?;

@@ -81,7 +81,7 @@ impl Vault {
     /// written.
     ///
     /// # Errors
-    /// The store refuses, or the chain's index seed is not open. Neither affects snapshots.
+    /// The store refuses, or the chain's index key is not open. Neither affects snapshots.
     pub async fn write_status(&self, status: &Status) -> Result<(), ChainError> {
         write(self.access(), status).await
     }
@@ -118,7 +118,7 @@ pub(super) async fn open<M: prost::Message + Default>(
     bytes: &Bytes,
 ) -> Result<M, AccessError> {
     let header = Header::parse(bytes, ObjectName { kind: ObjectKind::Status, id: None })?;
-    access.ensure_listed_seed(header.index_seed).await?;
+    access.ensure_listed_key(header.index_key).await?;
     let expected = access.expected(ObjectKind::Status, None);
     Ok(open_message(bytes, &expected, &access.keyring())?.0)
 }
@@ -139,9 +139,9 @@ pub(super) fn seal_as_status(
     access: &Access,
     message: &impl prost::Message,
 ) -> Result<Bytes, ChainError> {
-    let seed = access.sealing_seed().ok_or(ChainError::ReadOnly)?;
+    let key = access.current_index_key().ok_or(ChainError::ReadOnly)?;
     let new = NewObject::random(&mut **access.entropy());
-    let sealed = seal_message(ObjectKind::Status, &access.context(&seed), new, message);
+    let sealed = seal_message(ObjectKind::Status, &access.context(&key), new, message);
     let (_, bytes) = sealed.map_err(AccessError::from)?;
     Ok(bytes.into())
 }

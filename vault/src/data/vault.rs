@@ -6,7 +6,8 @@ use crate::chain::{Chain, ChainError, CommitOutcome, Operation, Witness};
 use crate::format::{HoldId, ObjectId};
 use crate::proto::action::Kind;
 use crate::proto::{
-    CatalogueEntry, Claim, Commit, Hold, ObjectKind, ObjectRef, Pin, Report, Seed, VaultIdentity,
+    CatalogueEntry, Claim, Commit, Hold, ObjectKind, ObjectRef, Pin, Report, SealingKey,
+    VaultIdentity,
 };
 
 use crate::chain::writer::WriterKeys;
@@ -30,10 +31,10 @@ pub struct Vault {
     writer: Arc<Mutex<WriterState>>,
 }
 
-/// What the copies of an open vault have in common, beside their open seeds.
+/// What the copies of an open vault have in common, beside their open sealing keys.
 #[derive(Debug, Default)]
 pub(super) struct WriterState {
-    /// The data seed of the snapshots.
+    /// The data key of the snapshots.
     keys: Option<Arc<WriterKeys>>,
     store_probed: bool,
     wraps_repaired: bool,
@@ -120,7 +121,7 @@ impl Vault {
     }
 
     /// Takes a snapshot. The first call of a process tests whether the store refuses an existing
-    /// name, restores missing copies of wraps, and creates this writer's own data seed.
+    /// name, restores missing copies of wraps, and creates this writer's own data key.
     #[crate::boxed]
     pub async fn snapshot(
         &mut self,
@@ -132,14 +133,14 @@ impl Vault {
         let began_ms = self.access().clock().boot_ms();
         self.chain.refresh().await?;
         self.prepare_to_write().await?;
-        let gone = self.access().repair_wraps(&self.seeds_to_check()).await;
+        let gone = self.access().repair_wraps(&self.sealing_keys_to_check()).await;
         // After an operation's time limit, a rewrap by another process may be the reason why they
         // are missing.
         let in_time = Operation::begin(began_ms).may_attempt(self.access().clock().boot_ms());
         self.writer().wraps_repaired |= in_time;
-        options.damaged.extend(objects_without_seed(&self.chain, &gone).filter(|_| in_time));
+        options.damaged.extend(objects_without_key(&self.chain, &gone).filter(|_| in_time));
         let is_usable = |keys: &Arc<WriterKeys>| {
-            keys.is_usable(&self.chain) && !gone.contains(&keys.seed().seed_id)
+            keys.is_usable(&self.chain) && !gone.contains(&keys.sealing_key().id)
         };
         let usable = self.writer().keys.clone().filter(is_usable);
         let keys = match usable {
@@ -149,7 +150,7 @@ impl Vault {
         self.writer().keys = Some(keys.clone());
         // The right key still opens these, so they are stored again without counting as lost.
         let locked = self.writer().key_checks.locked.clone();
-        let locked = objects_without_seed(&self.chain, &locked);
+        let locked = objects_without_key(&self.chain, &locked);
         let locked = BTreeSet::from_iter(locked.filter(|id| !options.damaged.contains(id)));
         options.damaged.extend(&locked);
         let mut outcome = take(&mut self.chain, &keys, source, &options).await?;
@@ -161,16 +162,17 @@ impl Vault {
         Ok(outcome)
     }
 
-    /// All seeds the first time. Later those that the next snapshot may need: this process has them
-    /// in memory, and would not notice the loss of their wraps.
-    fn seeds_to_check(&self) -> Vec<Seed> {
+    /// All sealing keys the first time. Later those that the next snapshot may need: this process
+    /// has them in memory, and would not notice the loss of their wraps.
+    fn sealing_keys_to_check(&self) -> Vec<SealingKey> {
         let writer = self.writer();
-        let (listed, own) = (&self.head().seeds, writer.keys.as_deref().map(WriterKeys::seed));
+        let (listed, own) =
+            (&self.head().sealing_keys, writer.keys.as_deref().map(WriterKeys::sealing_key));
         let live = self.chain.state().live().filter(|(_, one)| one.object.pack.is_none());
-        let live = live.map(|(_, one)| &one.object.data_seed_id);
-        let needed: BTreeSet<&Bytes> = live.chain(own.map(|own| &own.seed_id)).collect();
-        let unlisted = own.filter(|own| listed.iter().all(|seed| seed.seed_id != own.seed_id));
-        let is_due = |seed: &&Seed| !writer.wraps_repaired || needed.contains(&seed.seed_id);
+        let live = live.map(|(_, one)| &one.object.data_key_id);
+        let needed: BTreeSet<&Bytes> = live.chain(own.map(|own| &own.id)).collect();
+        let unlisted = own.filter(|own| listed.iter().all(|key| key.id != own.id));
+        let is_due = |key: &&SealingKey| !writer.wraps_repaired || needed.contains(&key.id);
         listed.iter().filter(is_due).chain(unlisted).cloned().collect()
     }
 
@@ -352,7 +354,7 @@ impl Vault {
         Err(ChainError::LostRaces { times: COMMIT_ATTEMPTS })
     }
 
-    /// Makes the next snapshot create a new data seed.
+    /// Makes the next snapshot create a new data key.
     pub(crate) fn drop_writer_keys(&self) {
         self.writer().keys = None;
     }
@@ -375,11 +377,11 @@ impl Vault {
     }
 }
 
-/// The live objects that are sealed under one of the seeds in `gone`.
-fn objects_without_seed(chain: &Chain, gone: &BTreeSet<Bytes>) -> impl Iterator<Item = ObjectId> {
+/// The live objects that are sealed under one of the sealing keys in `gone`.
+fn objects_without_key(chain: &Chain, gone: &BTreeSet<Bytes>) -> impl Iterator<Item = ObjectId> {
     let lost = |object: &ObjectRef| {
         object.pack.is_none()
-            && (gone.contains(&object.data_seed_id) || gone.contains(&object.index_seed_id))
+            && (gone.contains(&object.data_key_id) || gone.contains(&object.index_key_id))
     };
     chain.state().live().filter(move |(_, one)| lost(&one.object)).map(|(id, _)| *id)
 }

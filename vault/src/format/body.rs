@@ -18,7 +18,7 @@ use roaring::RoaringBitmap;
 /// A sealed body and its bytes.
 #[derive(Debug)]
 pub struct SealedBody {
-    /// Id, size, digest and seeds, for the catalogue.
+    /// Id, size, digest and sealing keys, for the catalogue.
     pub object: FinishedObject,
     /// The object's bytes as stored.
     pub bytes: Vec<u8>,
@@ -81,7 +81,7 @@ pub fn open_body(
 }
 
 impl OpenedBody {
-    /// Reads the entries of a small bucket from the body's own bytes; needs the data seed. Not for
+    /// Reads the entries of a small bucket from the body's own bytes; needs the data key. Not for
     /// spilled buckets.
     pub fn bucket(
         &self,
@@ -194,13 +194,13 @@ fn check_buckets(buckets: &[SmallBucket], frames: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that a reference is complete: kind, id, size, digest, seeds.
+/// Checks that a reference is complete: kind, id, size, digest, sealing keys.
 pub(crate) fn check_reference(reference: &ObjectRef, kind: ObjectKind) -> Result<(), String> {
     let name = ObjectName { kind, id: None };
-    let data = reference.data_seed_id.is_empty() || is_id(&reference.data_seed_id).is_some();
+    let data = reference.data_key_id.is_empty() || is_id(&reference.data_key_id).is_some();
     let sound = reference.kind == kind as i32
         && is_id(&reference.object_id).is_some()
-        && is_id(&reference.index_seed_id).is_some()
+        && is_id(&reference.index_key_id).is_some()
         && data
         && reference.sha256.len() == 32
         && reference.size_bytes > 0

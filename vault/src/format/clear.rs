@@ -1,4 +1,4 @@
-//! The two kinds of unencrypted objects: the root, and the wraps of seeds.
+//! The two kinds of unencrypted objects: the root, and the wraps of sealing keys.
 //!
 //! ```text
 //! magic 8 ("HOLDROOT" or "HOLDWRAP") | message length u32 | message | SHA-256 of all before (32)

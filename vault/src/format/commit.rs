@@ -11,7 +11,9 @@ use super::{
     OpenedObject, VaultId, open_message, seal_message,
 };
 use crate::format::keys::Keyring;
-use crate::proto::{CatalogueEntry, Commit, ObjectKind, ObjectRef, Seed, Signature, SignedCommit};
+use crate::proto::{
+    CatalogueEntry, Commit, ObjectKind, ObjectRef, SealingKey, Signature, SignedCommit,
+};
 use bytes::Bytes;
 use prost::Message;
 
@@ -145,16 +147,16 @@ pub fn check_commit(commit: &Commit) -> Result<(), String> {
     for version in commit.node_files.iter().flat_map(|index| &index.versions) {
         check_reference(&version.object.clone().unwrap_or_default(), ObjectKind::Files)?;
     }
-    check_seeds(&commit.seeds)?;
+    check_sealing_keys(&commit.sealing_keys)?;
     check_catalogue(commit)?;
     let ledger = commit.ledger.as_ref().and_then(|ledger| ledger.object.as_ref());
     ledger.map_or(Ok(()), |object| check_reference(object, ObjectKind::Ledger))
 }
 
-fn check_seeds(seeds: &[Seed]) -> Result<(), String> {
-    for seed in seeds {
-        is_id(&seed.seed_id).ok_or("a data key id does not have 16 bytes")?;
-        for wrap in seed.wraps.iter().chain(&seed.condemned_wraps) {
+fn check_sealing_keys(sealing_keys: &[SealingKey]) -> Result<(), String> {
+    for key in sealing_keys {
+        is_id(&key.id).ok_or("a data key id does not have 16 bytes")?;
+        for wrap in key.wraps.iter().chain(&key.condemned_wraps) {
             is_id(&wrap.wrap_id).ok_or("a wrap id does not have 16 bytes")?;
             if wrap.sha256.len() != 32 {
                 return Err("the digest of a wrap does not have 32 bytes".into());

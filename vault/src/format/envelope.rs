@@ -17,14 +17,14 @@ use super::{
     ClusterId, Codec, DigestKey, Entropy, FormatError, FrameClass, FrameEntry, HEADER_BYTES,
     Header, MAX_FRAME_BYTES, ObjectId, ObjectName, TRAILER_BYTES, VaultId, padme,
 };
-use crate::format::keys::{DataSeed, IndexSeed};
+use crate::format::keys::{DataKey, IndexKey};
 use crate::proto::{ObjectKind, ObjectRef};
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use std::borrow::Cow;
 use std::io::Write;
 
-/// The owner of an object and the seeds that seal it.
+/// The owner of an object and the keys that seal it.
 #[derive(Debug, Clone, Copy)]
 pub struct ObjectContext<'a> {
     /// The vault.
@@ -32,9 +32,9 @@ pub struct ObjectContext<'a> {
     /// The cluster in it.
     pub cluster: ClusterId,
     /// Seals data frames; `None` for objects without data frames.
-    pub data: Option<&'a DataSeed>,
+    pub data: Option<&'a DataKey>,
     /// Seals the index section.
-    pub index: &'a IndexSeed,
+    pub index: &'a IndexKey,
 }
 
 /// The random parts of a new object. Its writer consumes it, so no salt seals two objects.
@@ -82,7 +82,7 @@ pub enum Compression {
 /// A finished object, as needed to refer to it.
 #[derive(Debug, Clone)]
 pub struct FinishedObject {
-    /// Id, size, digest and seeds.
+    /// Id, size, digest and sealing keys.
     pub reference: ObjectRef,
     /// Where the index section begins, in bytes.
     pub index_offset: u64,
@@ -164,16 +164,17 @@ impl<W: Write> ObjectWriter<W> {
             vault: context.vault,
             cluster: context.cluster,
             object: new.id,
-            data_seed: context.data.map(DataSeed::id),
-            index_seed: context.index.id(),
+            data_key: context.data.map(DataKey::id),
+            index_key: context.index.id(),
             salt: new.salt,
             data_commitment: [0; 32],
             index_commitment: [0; 32],
             reserve: [0; 64],
         };
         let bare = header.encode();
-        let data = context.data.map(|seed| ObjectKey::derive(seed.seed(), KeyClass::Data, &bare));
-        let index = ObjectKey::derive(context.index.seed(), KeyClass::Index, &bare);
+        let data =
+            context.data.map(|key| ObjectKey::derive(key.sealing_key(), KeyClass::Data, &bare));
+        let index = ObjectKey::derive(context.index.sealing_key(), KeyClass::Index, &bare);
         header.data_commitment = data.as_ref().map_or([0; 32], |key| key.commitment);
         header.index_commitment = index.commitment;
         let encoded = header.encode();
@@ -298,14 +299,14 @@ impl<W: Write> ObjectWriter<W> {
         self.emit(before.as_ref())?;
         assert_eq!(padme(self.offset), self.offset, "an object's length is padded");
         let whole = self.whole.finish();
-        let seed = self.header.data_seed.map_or(Bytes::new(), |seed| seed.to_bytes());
+        let key = self.header.data_key.map_or(Bytes::new(), |key| key.to_bytes());
         let reference = ObjectRef {
             kind: self.header.kind as i32,
             object_id: self.header.object.to_bytes(),
             size_bytes: self.offset,
             sha256: Bytes::copy_from_slice(whole.as_ref()),
-            data_seed_id: seed,
-            index_seed_id: self.header.index_seed.to_bytes(),
+            data_key_id: key,
+            index_key_id: self.header.index_key.to_bytes(),
             pack: None,
         };
         let frames = self.frames;

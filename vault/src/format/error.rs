@@ -1,10 +1,10 @@
 //! Errors of writing and reading objects.
 //!
-//! Every error names the object and, for damage, the part. Errors never contain a key, a seed or
-//! sealed content.
+//! Every error names the object and, for damage, the part. Errors never contain a key or sealed
+//! content.
 
-use super::{ObjectId, SeedId};
-use crate::proto::{ObjectKind, SeedKind};
+use super::{ObjectId, SealingKeyId};
+use crate::proto::{ObjectKind, SealingKeyKind};
 use std::borrow::Cow;
 use std::fmt;
 
@@ -45,12 +45,12 @@ pub(crate) fn kind_name(kind: ObjectKind) -> &'static str {
     }
 }
 
-/// The name of a seed's kind in messages.
-pub(crate) fn seed_kind_name(kind: SeedKind) -> &'static str {
+/// The name of a sealing key's kind in messages.
+pub(crate) fn key_kind_name(kind: SealingKeyKind) -> &'static str {
     match kind {
-        SeedKind::Unspecified => "unknown",
-        SeedKind::Data => "data",
-        SeedKind::Index => "index",
+        SealingKeyKind::Unspecified => "unknown",
+        SealingKeyKind::Data => "data",
+        SealingKeyKind::Index => "index",
     }
 }
 
@@ -114,33 +114,33 @@ pub enum FormatError {
         /// What this version does not support.
         what: String,
     },
-    /// The seed that seals this part is not in the keyring.
+    /// The key that seals this part is not in the keyring.
     #[error(
-        "{object}: is sealed under the {} key {seed}, which is not open; one of its wrapped keys \
+        "{object}: is sealed under the {} key {sealing_key}, which is not open; one of its wrapped keys \
          must be opened (`holdfast vault keys` lists the keys they need)",
-        seed_kind_name(*kind)
+        key_kind_name(*kind)
     )]
-    MissingSeed {
+    MissingSealingKey {
         /// The object.
         object: ObjectName,
-        /// The seed's id.
-        seed: SeedId,
+        /// The sealing key's id.
+        sealing_key: SealingKeyId,
         /// Data or index.
-        kind: SeedKind,
+        kind: SealingKeyKind,
     },
-    /// A seed with the right id is open, but it is not the one that sealed this object.
+    /// A sealing key with the right id is open, but it is not the one that sealed this object.
     #[error(
-        "{object}: was not sealed with the available {} key {seed}; the wrapped key and this \
+        "{object}: was not sealed with the available {} key {sealing_key}; the wrapped key and this \
          object come from different histories",
-        seed_kind_name(*kind)
+        key_kind_name(*kind)
     )]
-    WrongSeed {
+    WrongSealingKey {
         /// The object.
         object: ObjectName,
-        /// The seed's id.
-        seed: SeedId,
+        /// The sealing key's id.
+        sealing_key: SealingKeyId,
         /// Data or index.
-        kind: SeedKind,
+        kind: SealingKeyKind,
     },
     /// The object would break a limit or a rule of the format.
     #[error("{object}: cannot be written: {reason}")]

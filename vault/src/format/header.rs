@@ -14,8 +14,8 @@
 //!     32   16 vault id
 //!     48   16 cluster id
 //!     64   16 object id
-//!     80   16 data seed id; zero: no data frames
-//!     96   16 index seed id
+//!     80   16 data key id; zero: no data frames
+//!     96   16 index key id
 //!    112   32 salt
 //!    144   32 commitment of the data key; zero without data frames
 //!    176   32 commitment of the index key
@@ -25,7 +25,7 @@
 //! commitments zeroed), and their SHA-256 is associated data of every frame, so any change of the
 //! header is detected.
 
-use super::{ClusterId, FormatError, ObjectId, ObjectName, Part, SeedId, VaultId};
+use super::{ClusterId, FormatError, ObjectId, ObjectName, Part, SealingKeyId, VaultId};
 use crate::proto::ObjectKind;
 
 /// The format version that this code writes, which is also the highest that it reads.
@@ -46,9 +46,9 @@ const OPTIONAL: usize = REQUIRED + 8;
 const VAULT: usize = OPTIONAL + 8;
 const CLUSTER: usize = VAULT + 16;
 const OBJECT: usize = CLUSTER + 16;
-const DATA_SEED: usize = OBJECT + 16;
-const INDEX_SEED: usize = DATA_SEED + 16;
-const SALT: usize = INDEX_SEED + 16;
+const DATA_KEY: usize = OBJECT + 16;
+const INDEX_KEY: usize = DATA_KEY + 16;
+const SALT: usize = INDEX_KEY + 16;
 const DATA_COMMITMENT: usize = SALT + 32;
 const INDEX_COMMITMENT: usize = DATA_COMMITMENT + 32;
 const RESERVE: usize = INDEX_COMMITMENT + 32;
@@ -62,7 +62,7 @@ pub(super) const HAS_PACKS: u64 = 1 << 1;
 /// from what each commit repeats.
 const WRITE_GUARDS: u64 = (0xffff_ffff << 32) & !(HAS_LOG | HAS_CLAIM);
 /// Set in commits that list a revision log. An older writer would drop the list and the log's
-/// seeds.
+/// sealing keys.
 pub(super) const HAS_LOG: u64 = 1 << 32;
 /// Set in commits with a claim, which an older writer would drop.
 pub(super) const HAS_CLAIM: u64 = 1 << 33;
@@ -86,10 +86,10 @@ pub struct Header {
     pub cluster: ClusterId,
     /// Its own id.
     pub object: ObjectId,
-    /// Seed of its data frames; `None`: it has none.
-    pub data_seed: Option<SeedId>,
-    /// Seed of its index section.
-    pub index_seed: SeedId,
+    /// The key of its data frames; `None`: it has none.
+    pub data_key: Option<SealingKeyId>,
+    /// The key of its index section.
+    pub index_key: SealingKeyId,
     /// Makes the object's keys unique, even if ids repeat.
     pub salt: [u8; 32],
     /// Commitment of the data key; zero without data frames.
@@ -115,10 +115,10 @@ impl Header {
         put(VAULT, self.vault.as_bytes());
         put(CLUSTER, self.cluster.as_bytes());
         put(OBJECT, self.object.as_bytes());
-        if let Some(seed) = &self.data_seed {
-            put(DATA_SEED, seed.as_bytes());
+        if let Some(key) = &self.data_key {
+            put(DATA_KEY, key.as_bytes());
         }
-        put(INDEX_SEED, self.index_seed.as_bytes());
+        put(INDEX_KEY, self.index_key.as_bytes());
         put(SALT, &self.salt);
         put(DATA_COMMITMENT, &self.data_commitment);
         put(INDEX_COMMITMENT, &self.index_commitment);
@@ -154,7 +154,7 @@ impl Header {
             return Err(damaged(named, "bytes that must be zero are not"));
         }
         let bad_id = |_| damaged(named, "an id is all zero");
-        let data_seed = field::<16>(bytes, DATA_SEED);
+        let data_key = field::<16>(bytes, DATA_KEY);
         let header = Header {
             format: u16::from_le_bytes(field(bytes, FORMAT_AT)),
             min_reader: u16::from_le_bytes(field(bytes, MIN_READER)),
@@ -164,14 +164,14 @@ impl Header {
             vault: VaultId::from_bytes(&field::<16>(bytes, VAULT)).map_err(bad_id)?,
             cluster: ClusterId::from_bytes(&field::<16>(bytes, CLUSTER)).map_err(bad_id)?,
             object: ObjectId::from_bytes(&field::<16>(bytes, OBJECT)).map_err(bad_id)?,
-            data_seed: SeedId::from_bytes(&data_seed).ok(),
-            index_seed: SeedId::from_bytes(&field::<16>(bytes, INDEX_SEED)).map_err(bad_id)?,
+            data_key: SealingKeyId::from_bytes(&data_key).ok(),
+            index_key: SealingKeyId::from_bytes(&field::<16>(bytes, INDEX_KEY)).map_err(bad_id)?,
             salt: field(bytes, SALT),
             data_commitment: field(bytes, DATA_COMMITMENT),
             index_commitment: field(bytes, INDEX_COMMITMENT),
             reserve,
         };
-        if header.data_seed.is_none() && header.data_commitment != [0; 32] {
+        if header.data_key.is_none() && header.data_commitment != [0; 32] {
             return Err(damaged(
                 named,
                 "it has the commitment of a data key, but does not name that key",

@@ -83,11 +83,11 @@ id!(
     ObjectId
 );
 id!(
-    /// A seed, data or index.
-    SeedId
+    /// A data key or an index key.
+    SealingKeyId
 );
 id!(
-    /// One wrap of a seed.
+    /// One wrap of a sealing key.
     WrapId
 );
 id!(

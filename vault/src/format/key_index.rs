@@ -2,7 +2,7 @@
 //!
 //! A block is 64 consecutive objects of an epoch, and its last one carries the index. Keys are as
 //! secret as records, so the index is an object of its own inside that message, with one frame
-//! under the epoch's data seed.
+//! under the epoch's data key.
 
 use super::{
     Bound, Compression, Expected, FormatError, FrameBuffer, FrameClass, NewObject, ObjectContext,
@@ -78,7 +78,7 @@ impl ChangedKeys {
 }
 
 impl OpenedLog {
-    /// The key index in its message; needs the epoch's data seed.
+    /// The key index in its message; needs the epoch's data key.
     pub fn key_index(&self, keyring: &Keyring) -> Result<KeyIndex, FormatError> {
         let (outer, _) = self.original()?;
         let (bytes, header) = (&self.message.key_index, &outer.header);

@@ -1,8 +1,8 @@
-//! Seeds, the keys that open them, and how.
+//! Sealing keys, the keys that open them, and how.
 //!
-//! Errors, log lines and `Debug` output never contain a seed or a key. All memory of this module
-//! that held one is wiped when it is dropped; docs/internals/format.md lists what wiping does not
-//! reach.
+//! Errors, log lines and `Debug` output never contain a key of either kind. All memory of this
+//! module that held one is wiped when it is dropped; docs/internals/format.md lists what wiping
+//! does not reach.
 
 mod config;
 mod first;
@@ -14,7 +14,7 @@ mod process;
 pub(crate) mod provider;
 pub(crate) mod recovery;
 mod recovery_text;
-mod seed;
+mod sealing_key;
 mod service;
 mod wrap;
 
@@ -28,9 +28,9 @@ pub use process::forbid_core_dumps;
 pub use provider::{KeyName, ProviderKind, Providers, Sealing};
 pub use recovery::{Recipient, RecoveryKey};
 pub use recovery_text::RecoveryTextError;
-pub use seed::{DataSeed, IndexSeed, Seed};
+pub use sealing_key::{DataKey, IndexKey, SealingKey};
 pub use service::{Encrypted, KmsService, ServiceError, ServiceStatus};
-pub use wrap::{NewWrap, OpenedSeed, SealedWrap, WrapError, WrapName};
+pub use wrap::{NewWrap, OpenedKey, SealedWrap, WrapError, WrapName};
 
 #[cfg(test)]
 #[allow(

@@ -7,7 +7,7 @@ use super::open::reopen_object;
 use super::{
     Bound, ChangedKeys, Compression, Expected, FormatError, FrameBuffer, FrameClass, FrameRecords,
     NewObject, ObjectContext, ObjectId, ObjectName, ObjectWriter, OpenedObject, OwnedRecord,
-    Record, SeedId, open_object,
+    Record, SealingKeyId, open_object,
 };
 use crate::format::keys::Keyring;
 use crate::proto::{LogObject, LogPosition, ObjectKind};
@@ -199,9 +199,9 @@ impl OpenedLog {
         self.size_bytes
     }
 
-    /// The seed of its own records, if it has any.
-    pub fn data_seed(&self) -> Option<SeedId> {
-        self.object.header.data_seed.filter(|_| self.original.is_some())
+    /// The data key of its own records, if it has any.
+    pub fn data_key(&self) -> Option<SealingKeyId> {
+        self.object.header.data_key.filter(|_| self.original.is_some())
     }
 
     pub(super) fn original(&self) -> Result<(&OpenedObject, &Bytes), FormatError> {
@@ -219,7 +219,7 @@ impl OpenedLog {
         (self.message.after_revision + 1..=self.through()).zip(times)
     }
 
-    /// Its records in order of revision; needs the data seed. Those of a frame share its memory.
+    /// Its records in order of revision; needs the data key. Those of a frame share its memory.
     pub fn records(&self, keyring: &Keyring) -> Result<Vec<OwnedRecord>, FormatError> {
         Ok(self.records_with_classes(keyring)?.into_iter().map(|(record, _)| record).collect())
     }

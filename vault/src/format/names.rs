@@ -4,8 +4,8 @@
 //! vault                                    the root
 //! c/<cluster>/commit/<era>/<20 digits>     the chain
 //! c/<cluster>/seg|body|spill|page|ledger|report/<object id>
-//! c/<cluster>/keys/<seed>/<wrap>           and the same bytes again as
-//! c/<cluster>/keys2/<seed>/<wrap>
+//! c/<cluster>/keys/<key>/<wrap>            and the same bytes again as
+//! c/<cluster>/keys2/<key>/<wrap>
 //! c/<cluster>/hint                         may be overwritten at any time, never trusted
 //! c/<cluster>/status                       the same, sealed: the agent's status
 //! c/<cluster>/replica                      empty; marks a store that an agent keeps as a replica
@@ -13,7 +13,7 @@
 //! ```
 //! Names contain only ids and numbers, and never a revision, a time or any content.
 
-use super::{ClusterId, ObjectId, SeedId, WrapId};
+use super::{ClusterId, ObjectId, SealingKeyId, WrapId};
 use crate::proto::ObjectKind;
 
 /// Name of the vault's root object.
@@ -62,15 +62,15 @@ pub fn object_name(cluster: ClusterId, kind: ObjectKind, id: ObjectId) -> Option
     Some(format!("c/{cluster}/{folder}/{id}"))
 }
 
-/// `c/<cluster>/keys` and `keys2`. Both have the same content, since everything sealed under a seed
-/// depends on its wraps.
+/// `c/<cluster>/keys` and `keys2`. Both have the same content, since everything sealed under a
+/// sealing key depends on its wraps.
 pub(crate) fn wrap_folders(cluster: ClusterId) -> [String; 2] {
     ["keys", "keys2"].map(|folder| format!("c/{cluster}/{folder}"))
 }
 
-/// Both names of a wrap of a seed.
-pub(crate) fn wrap_names(cluster: ClusterId, seed: SeedId, wrap: WrapId) -> [String; 2] {
-    wrap_folders(cluster).map(|folder| format!("{folder}/{seed}/{wrap}"))
+/// Both names of a wrap of a sealing key.
+pub(crate) fn wrap_names(cluster: ClusterId, key: SealingKeyId, wrap: WrapId) -> [String; 2] {
+    wrap_folders(cluster).map(|folder| format!("{folder}/{key}/{wrap}"))
 }
 
 /// Name of the hint.

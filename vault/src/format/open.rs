@@ -1,9 +1,9 @@
 //! Reads sealed objects.
 //!
 //! Before any content is used, the object is compared with what was requested: kind, vault,
-//! cluster, and, if there is a reference, id, size, digest and seeds. Key commitments are compared
-//! before anything is decrypted. If a digest is wrong, the parts are tried one by one, so that the
-//! error can name the damaged one.
+//! cluster, and, if there is a reference, id, size, digest and sealing keys. Key commitments are
+//! compared before anything is decrypted. If a digest is wrong, the parts are tried one by one, so
+//! that the error can name the damaged one.
 
 use super::frame::parse_table;
 use super::seal::{
@@ -12,10 +12,10 @@ use super::seal::{
 use super::varint::Cursor;
 use super::{
     ClusterId, DigestKey, FormatError, FrameEntry, FrameOpener, HEADER_BYTES, Header, ObjectId,
-    ObjectName, Part, SeedId, VaultId, padme,
+    ObjectName, Part, SealingKeyId, VaultId, padme,
 };
-use crate::format::keys::{DataSeed, Keyring, Seed};
-use crate::proto::{ObjectKind, ObjectRef, SeedKind};
+use crate::format::keys::{DataKey, Keyring, SealingKey};
+use crate::proto::{ObjectKind, ObjectRef, SealingKeyKind};
 use aws_lc_rs::digest::{Context, SHA256};
 use std::borrow::Cow;
 
@@ -145,15 +145,15 @@ impl OpenedObject {
 
     /// Opens its data frames.
     ///
-    /// Errors: `MissingSeed` if the data seed is not open, `WrongSeed` if the open one did not seal
-    /// this object.
+    /// Errors: `MissingSealingKey` if the data key is not open, `WrongSealingKey` if the open one
+    /// did not seal this object.
     pub fn frames_opener(&self, keyring: &Keyring) -> Result<FrameOpener, FormatError> {
-        let Some(id) = self.header.data_seed else {
+        let Some(id) = self.header.data_key else {
             return Err(damaged(self.name, Part::Header, "it has no data frames"));
         };
-        let seed = keyring.data(&id).map(DataSeed::seed);
+        let sealing_key = keyring.data(&id).map(DataKey::sealing_key);
         let name = self.name;
-        let key = derive(&self.header, &self.header_bytes, KeyClass::Data, seed, name)?;
+        let key = derive(&self.header, &self.header_bytes, KeyClass::Data, sealing_key, name)?;
         Ok(FrameOpener { object: self.name, key, header_sha256: self.header_sha256 })
     }
 
@@ -172,7 +172,7 @@ pub fn has_sound_trailer(bytes: &[u8]) -> bool {
 /// Opens a whole object except its data frames, which [`FrameOpener`] opens one by one.
 ///
 /// Errors: `Damaged` with the part; `Exchanged` if the object is sound but not the requested one;
-/// `TooNew`; `MissingSeed`; `WrongSeed`.
+/// `TooNew`; `MissingSealingKey`; `WrongSealingKey`.
 pub fn open_object(
     bytes: &[u8],
     expected: &Expected<'_>,
@@ -200,7 +200,7 @@ pub fn open_object(
         Err(FormatError::Damaged { object, part, reason }) => {
             return Err(FormatError::Damaged { object, part, reason });
         }
-        Err(FormatError::WrongSeed { object, .. }) => {
+        Err(FormatError::WrongSealingKey { object, .. }) => {
             return Err(damaged(
                 object,
                 Part::Header,
@@ -208,8 +208,8 @@ pub fn open_object(
             ));
         }
         Err(other) => {
-            // Without the seed, the damaged part cannot be determined.
-            let blind = matches!(other, FormatError::MissingSeed { .. });
+            // Without the sealing key, the damaged part cannot be determined.
+            let blind = matches!(other, FormatError::MissingSealingKey { .. });
             let part = if blind { Part::Whole } else { Part::Header };
             let reason = format!("its SHA-256 does not match its trailer ({other})");
             return Err(damaged(name, part, reason));
@@ -261,9 +261,9 @@ pub(crate) fn open_index(
     let opened = open_sealed_index(header, slice, expected, keyring);
     match opened {
         // No separate digest covers the header here, so the header itself may be damaged.
-        Err(FormatError::WrongSeed { object, seed, .. }) => {
+        Err(FormatError::WrongSealingKey { object, sealing_key, .. }) => {
             let reason = format!(
-                "it does not match data key {seed}, or the available data key is a different one"
+                "it does not match data key {sealing_key}, or the available data key is a different one"
             );
             Err(damaged(object, Part::Header, reason))
         }
@@ -290,7 +290,7 @@ fn open_parts(
 
 /// Compares the header with what the caller requested.
 fn check_identity(header: &Header, expected: &Expected<'_>) -> Result<(), FormatError> {
-    let seed = |id: Option<SeedId>| id.map_or(Vec::new(), |id| id.as_bytes().to_vec());
+    let sealing_key = |id: Option<SealingKeyId>| id.map_or(Vec::new(), |id| id.as_bytes().to_vec());
     let reason = if header.kind != expected.kind {
         "it has another kind"
     } else if header.vault != expected.vault {
@@ -304,8 +304,8 @@ fn check_identity(header: &Header, expected: &Expected<'_>) -> Result<(), Format
         "it has another id"
     } else if expected.reference.is_some_and(|known| {
         known.kind != header.kind as i32
-            || known.index_seed_id != seed(Some(header.index_seed))
-            || known.data_seed_id != seed(header.data_seed)
+            || known.index_key_id != sealing_key(Some(header.index_key))
+            || known.data_key_id != sealing_key(header.data_key)
     }) {
         "its kind or data keys do not match the chain"
     } else {
@@ -327,17 +327,17 @@ fn open_sealed_index(
         return Err(damaged(name, Part::Header, "it has values that no version writes"));
     }
     let header_sha256 = sha256(&header_bytes);
-    let seed = keyring.index(&header.index_seed).map(|seed| seed.seed());
-    let index = derive(&header, &header_bytes, KeyClass::Index, seed, name)?;
+    let key = keyring.index(&header.index_key).map(|key| key.sealing_key());
+    let index = derive(&header, &header_bytes, KeyClass::Index, key, name)?;
     let length = slice.sealed.len().checked_sub(TAG_BYTES);
     let length = length.ok_or_else(|| damaged(name, Part::Index, "it is too short"))?;
     let mut plain = Vec::new();
     if !index.open(&Place::index(header_sha256, length as u64), slice.sealed, &mut plain) {
         // Of all header fields, only the data commitment is protected by nothing but this
         // encryption, so it is checked first.
-        let seed = header.data_seed.and_then(|id| keyring.data(&id)).map(DataSeed::seed);
-        if seed.is_some() {
-            derive(&header, &header_bytes, KeyClass::Data, seed, name)?;
+        let key = header.data_key.and_then(|id| keyring.data(&id)).map(DataKey::sealing_key);
+        if key.is_some() {
+            derive(&header, &header_bytes, KeyClass::Data, key, name)?;
         }
         return Err(damaged(name, Part::Index, "it cannot be decrypted"));
     }
@@ -373,7 +373,7 @@ fn parse_index(opened: &mut OpenedObject, offset: u64) -> Result<(), FormatError
     }
     let mut cursor = Cursor::new(content);
     let frames = parse_table(&mut cursor, offset).map_err(damaged)?;
-    if frames.is_empty() != opened.header.data_seed.is_none() {
+    if frames.is_empty() != opened.header.data_key.is_none() {
         return Err(damaged(
             "it has frames without a data key, or a data key without frames".into(),
         ));
@@ -389,19 +389,22 @@ fn derive(
     header: &Header,
     bytes: &[u8; HEADER_BYTES],
     class: KeyClass,
-    seed: Option<&Seed>,
+    sealing_key: Option<&SealingKey>,
     object: ObjectName,
 ) -> Result<ObjectKey, FormatError> {
     let (id, kind, commitment) = match class {
-        KeyClass::Data => {
-            (header.data_seed.unwrap_or(header.index_seed), SeedKind::Data, &header.data_commitment)
-        }
-        KeyClass::Index => (header.index_seed, SeedKind::Index, &header.index_commitment),
+        KeyClass::Data => (
+            header.data_key.unwrap_or(header.index_key),
+            SealingKeyKind::Data,
+            &header.data_commitment,
+        ),
+        KeyClass::Index => (header.index_key, SealingKeyKind::Index, &header.index_commitment),
     };
-    let seed = seed.ok_or(FormatError::MissingSeed { object, seed: id, kind })?;
-    let key = ObjectKey::derive(seed, class, bytes);
+    let sealing_key =
+        sealing_key.ok_or(FormatError::MissingSealingKey { object, sealing_key: id, kind })?;
+    let key = ObjectKey::derive(sealing_key, class, bytes);
     if !equal_in_constant_time(&key.commitment, commitment) {
-        return Err(FormatError::WrongSeed { object, seed: id, kind });
+        return Err(FormatError::WrongSealingKey { object, sealing_key: id, kind });
     }
     Ok(key)
 }

@@ -85,8 +85,8 @@ pub(crate) fn describe_pack(
         object_id: header.object.to_bytes(),
         size_bytes,
         sha256: Bytes::copy_from_slice(&sha256(bytes)),
-        data_seed_id: header.data_seed.map(|seed| seed.to_bytes()).unwrap_or_default(),
-        index_seed_id: header.index_seed.to_bytes(),
+        data_key_id: header.data_key.map(|key| key.to_bytes()).unwrap_or_default(),
+        index_key_id: header.index_key.to_bytes(),
         pack: Some(Box::new(range)),
     })
 }

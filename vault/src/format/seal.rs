@@ -1,9 +1,9 @@
 //! The keys of one object, and the encryption of its parts.
 //!
-//! `HKDF-Expand-SHA256(seed, "holdfast/1/" ‖ class ‖ header with both commitments zeroed, 64)`
-//! gives the AES-256-GCM key (32 bytes) and its commitment (32 bytes). A nonce is never used twice
-//! with the same key: the salt makes the keys of each object unique, and the writer counts the
-//! frames.
+//! `HKDF-Expand-SHA256(key, "holdfast/1/" ‖ class ‖ header with both commitments zeroed, 64)`
+//! turns a sealing key into the AES-256-GCM key (32 bytes) and its commitment (32 bytes). A nonce
+//! is never used twice with the same key: the salt makes the keys of each object unique, and the
+//! writer counts the frames.
 //!
 //! ```text
 //! nonce (12)            class u8 | last u8 | zero u16 | counter u64
@@ -13,7 +13,7 @@
 
 use super::header::{HEADER_BYTES, Header};
 use super::{Codec, FrameClass};
-use crate::format::keys::Seed;
+use crate::format::keys::SealingKey;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::{digest, hmac};
 use hkdf::Hkdf;
@@ -55,9 +55,13 @@ impl std::fmt::Debug for ObjectKey {
 }
 
 impl ObjectKey {
-    pub(crate) fn derive(seed: &Seed, class: KeyClass, header: &[u8; HEADER_BYTES]) -> ObjectKey {
+    pub(crate) fn derive(
+        sealing_key: &SealingKey,
+        class: KeyClass,
+        header: &[u8; HEADER_BYTES],
+    ) -> ObjectKey {
         let input = Header::key_input(header);
-        let okm = expand::<64>(seed.secret(), &[b"holdfast/1/", class.label(), &input]);
+        let okm = expand::<64>(sealing_key.secret(), &[b"holdfast/1/", class.label(), &input]);
         let mut key = Zeroizing::new([0; 32]);
         key.copy_from_slice(&okm[..32]);
         let mut commitment = [0; 32];
@@ -211,7 +215,7 @@ pub(crate) fn equal_in_constant_time(a: &[u8], b: &[u8]) -> bool {
 mod tests {
     use super::*;
     use crate::format::SeededEntropy;
-    use crate::format::keys::DataSeed;
+    use crate::format::keys::DataKey;
     use aes_gcm::aead::{Aead, KeyInit, Payload};
     use proptest::prelude::*;
 
@@ -222,8 +226,8 @@ mod tests {
             counter in any::<u64>(),
             last in any::<bool>(),
         ) {
-            let seed = DataSeed::random(&mut SeededEntropy::new(3));
-            let key = ObjectKey::derive(seed.seed(), KeyClass::Data, &[7; HEADER_BYTES]);
+            let data = DataKey::random(&mut SeededEntropy::new(3));
+            let key = ObjectKey::derive(data.sealing_key(), KeyClass::Data, &[7; HEADER_BYTES]);
             let (class, codec, plain_len) = (FrameClass::Normal, Codec::Zstd, plain.len() as u64);
             let place = Place { header_sha256: [9; 32], class, codec, last, counter, plain_len };
             let other = aes_gcm::Aes256Gcm::new((&*key.key).into());

@@ -55,7 +55,7 @@ pub struct StreamCheck {
 
 impl StreamCheck {
     /// Begins the check of the object `expected`. With `deep`, frames are opened and their content
-    /// is checked, which needs the data seed; otherwise only their digests are compared.
+    /// is checked, which needs the data key; otherwise only their digests are compared.
     pub fn new(
         ends: EndParts<'_>,
         expected: &Expected<'_>,

@@ -75,7 +75,7 @@ impl Vault {
             vault: self,
             level: options.level,
             report: CheckReport::default(),
-            lost_seeds: BTreeSet::new(),
+            lost_sealing_keys: BTreeSet::new(),
             bodies: BTreeMap::new(),
             needed_by: BTreeMap::new(),
         };
@@ -108,8 +108,8 @@ struct Checker<'a> {
     vault: &'a Vault,
     level: Level,
     report: CheckReport,
-    /// Seeds without any wrap. The objects sealed under them are reported without a read.
-    lost_seeds: BTreeSet<Bytes>,
+    /// Sealing keys without any wrap. The objects sealed under them are reported without a read.
+    lost_sealing_keys: BTreeSet<Bytes>,
     /// Segments and spilled buckets as bodies describe them, by object id.
     bodies: BTreeMap<ObjectId, BodyEntry>,
     /// Which snapshots' bodies list an object.

@@ -6,8 +6,8 @@
 //!   is read before that. Orphans are deleted if they are older than 7 days by the store's clock.
 //! - The order is segments, spills, bodies, pages, ledgers, reports, wraps, and then commits from
 //!   the lowest number up. So a crash can leave unused objects, but no reference to a missing one.
-//! - A commit retires a seed first. Its wraps are deleted a grace later, when no writer can use it
-//!   any more.
+//! - A commit retires a sealing key first. Its wraps are deleted a grace later, when no writer can
+//!   use it any more.
 
 mod expiry;
 mod facts;
@@ -232,8 +232,8 @@ impl Vault {
             }
             self.prepare_to_write().await?;
         }
-        self.access().repair_wraps(&self.head().seeds).await;
-        // The chain may no longer name the objects and seeds of a spared snapshot.
+        self.access().repair_wraps(&self.head().sealing_keys).await;
+        // The chain may no longer name the objects and sealing keys of a spared snapshot.
         if report.spared.is_empty() {
             sweeper.wraps(self, options, clocks.now_ms()).await?;
             if options.orphans {
@@ -365,7 +365,7 @@ impl Vault {
                 number,
                 time_ms: item.modified_ms,
                 sealed_bytes: item.size_bytes,
-                index_seed: [0; 16],
+                index_key: [0; 16],
             })
         };
         Ok(listed.iter().filter_map(fact).collect())

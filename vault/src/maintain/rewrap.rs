@@ -1,21 +1,21 @@
-//! Keys: how much each key opens, new wraps under the first provider, new seeds.
+//! Keys: how much each key opens, new wraps under the first provider, new sealing keys.
 //!
-//! A rewrap changes no data. Afterwards each seed has a wrap under the first provider, and one for
-//! the recovery key if there is one. New wraps are stored, read back and opened before one commit
-//! names them and condemns the old ones. The old ones stay until the grace ends, so after a crash
-//! at any point one of the two opens. A rewrap does not revoke a key: old wraps remain in object
-//! versions, locked objects and copies. After a key was stolen, new seeds and a full copy forward
-//! are needed.
+//! A rewrap changes no data. Afterwards each sealing key has a wrap under the first provider, and
+//! one for the recovery key if there is one. New wraps are stored, read back and opened before one
+//! commit names them and condemns the old ones. The old ones stay until the grace ends, so after a
+//! crash at any point one of the two opens. A rewrap does not revoke a key: old wraps remain in
+//! object versions, locked objects and copies. After a key was stolen, new sealing keys and a full
+//! copy forward are needed.
 
 use crate::chain::ChainError;
 use crate::chain::access::{Access, AccessError, is_recovery};
 use crate::chain::draft::Draft;
 use crate::data::log::Log;
 use crate::data::vault::Vault;
-use crate::format::SeedId;
-use crate::format::keys::{IndexSeed, Recipient};
+use crate::format::SealingKeyId;
+use crate::format::keys::{IndexKey, Recipient};
 use crate::proto::action::Kind;
-use crate::proto::{Seed, WrapRef};
+use crate::proto::{SealingKey, WrapRef};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,11 +28,11 @@ pub struct KeyUse {
     pub provider_name: String,
     /// The key's id.
     pub key_id: String,
-    /// Seeds that it opens.
-    pub seeds: usize,
-    /// Seeds that no other key opens.
-    pub only_seeds: usize,
-    /// Objects sealed under those seeds.
+    /// Sealing keys that it opens.
+    pub sealing_keys: usize,
+    /// Sealing keys that no other key opens.
+    pub only_sealing_keys: usize,
+    /// Objects sealed under those sealing keys.
     pub objects: usize,
     /// Their bytes.
     pub bytes: u64,
@@ -45,19 +45,19 @@ pub struct KeyUse {
 /// What a rewrap did.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RewrapReport {
-    /// Seeds with a new wrap.
+    /// Sealing keys with a new wrap.
     pub rewrapped: usize,
-    /// Seeds whose wraps were current.
+    /// Sealing keys whose wraps were current.
     pub current: usize,
-    /// Seeds that only the recovery key opens, which is not configured.
+    /// Sealing keys that only the recovery key opens, which is not configured.
     pub locked: usize,
-    /// Seeds that have no wrap left and cannot be opened.
+    /// Sealing keys that have no wrap left and cannot be opened.
     pub lost: usize,
     /// The number of the commit; `None`: there was nothing to do.
     pub number: Option<u64>,
 }
 
-/// Which wraps a seed lacks; later also the new ones.
+/// Which wraps a sealing key lacks; later also the new ones.
 #[derive(Default)]
 struct Renewal {
     /// Wraps to condemn. Wraps that another rewrap adds meanwhile are not in this list and stay.
@@ -68,15 +68,15 @@ struct Renewal {
 }
 
 impl Renewal {
-    /// `None`: the seed has a wrap under the first provider, one for the recovery key if there is
-    /// one, and no other.
-    async fn plan(access: &Access, seed: &Seed) -> Result<Option<Renewal>, AccessError> {
+    /// `None`: the sealing key has a wrap under the first provider, one for the recovery key if
+    /// there is one, and no other.
+    async fn plan(access: &Access, key: &SealingKey) -> Result<Option<Renewal>, AccessError> {
         let recipient = access.recipient();
         let mut plan = Renewal { first: true, recovery: recipient.is_some(), ..Renewal::default() };
-        let needs_old = access.needs_condemned(seed).await;
+        let needs_old = access.needs_condemned(key).await;
         let mut has_old_key = false;
-        for wrap in &seed.wraps {
-            // A lost one is made again while an old one still opens the seed.
+        for wrap in &key.wraps {
+            // A lost one is made again while an old one still opens the sealing key.
             let current = access.is_current(wrap).await? && (!needs_old || is_recovery(wrap, None));
             plan.first &= !current;
             plan.recovery &= !is_recovery(wrap, recipient);
@@ -90,19 +90,20 @@ impl Renewal {
             false => plan.first,
         };
         plan.replaced =
-            seed.wraps.iter().filter(is_replaced).map(|wrap| wrap.wrap_id.clone()).collect();
+            key.wraps.iter().filter(is_replaced).map(|wrap| wrap.wrap_id.clone()).collect();
         Ok((plan.first || plan.recovery).then_some(plan))
     }
 
-    /// Opens the seed and stores the wraps that it lacks.
+    /// Opens the sealing key and stores the wraps that it lacks.
     async fn store_missing_wraps(
         mut self,
         access: &Access,
-        seed: &Seed,
+        key: &SealingKey,
     ) -> Result<Renewal, AccessError> {
-        let id = SeedId::from_bytes(&seed.seed_id).map_err(|_| AccessError::BadSeedId)?;
-        access.ensure_seed(id).await?;
-        let open = access.keyring().seed(&id).ok_or(AccessError::NoWrap { seed: id })?;
+        let id = SealingKeyId::from_bytes(&key.id).map_err(|_| AccessError::BadSealingKeyId)?;
+        access.ensure_key(id).await?;
+        let open =
+            access.keyring().sealing_key(&id).ok_or(AccessError::NoWrap { sealing_key: id })?;
         if self.first {
             self.new.push(access.store_wrap(&open).await?);
         }
@@ -112,9 +113,9 @@ impl Renewal {
         Ok(self)
     }
 
-    /// The seed's entry in the next commit.
-    fn applied(&self, seed: &Seed, now_ms: i64) -> Seed {
-        let mut changed = seed.clone();
+    /// The sealing key's entry in the next commit.
+    fn applied(&self, key: &SealingKey, now_ms: i64) -> SealingKey {
+        let mut changed = key.clone();
         let old = std::mem::replace(&mut changed.wraps, self.new.clone());
         for wrap in old {
             if self.replaced.contains(&wrap.wrap_id) {
@@ -133,38 +134,38 @@ impl Vault {
         self.key_uses_among(None).await
     }
 
-    /// How much each key id is needed for: old keys count only for the seeds that the first key
-    /// does not open.
+    /// How much each key id is needed for: old keys count only for the sealing keys that the first
+    /// key does not open.
     pub async fn key_needs(&self) -> Result<Vec<KeyUse>, ChainError> {
-        self.key_uses_among(Some(&self.seeds_without_first_key().await?)).await
+        self.key_uses_among(Some(&self.sealing_keys_without_first_key().await?)).await
     }
 
-    /// `lacking`: the seeds for which old keys count; `None`: all.
+    /// `lacking`: the sealing keys for which old keys count; `None`: all.
     async fn key_uses_among(
         &self,
         lacking: Option<&BTreeSet<Bytes>>,
     ) -> Result<Vec<KeyUse>, ChainError> {
         let mut sealed: BTreeMap<Bytes, (usize, u64)> = BTreeMap::new();
         for extant in self.chain().state().objects().values() {
-            for seed in [&extant.object.data_seed_id, &extant.object.index_seed_id] {
-                let entry = sealed.entry(seed.clone()).or_default();
+            for sealing_key in [&extant.object.data_key_id, &extant.object.index_key_id] {
+                let entry = sealed.entry(sealing_key.clone()).or_default();
                 entry.0 += 1;
                 entry.1 += extant.object.size_bytes;
             }
         }
         for run in Log::list_ends(self.chain()).await?.runs() {
-            let entry = sealed.entry(run.listed.data_seed_id.clone()).or_default();
+            let entry = sealed.entry(run.listed.data_key_id.clone()).or_default();
             *entry = (entry.0 + run.objects(), entry.1 + run.bytes());
         }
         let mut uses: BTreeMap<(String, String, String), KeyUse> = BTreeMap::new();
-        for seed in &self.head().seeds {
-            let needs_old = self.access().needs_condemned(seed).await;
-            let (objects, bytes) = sealed.get(&seed.seed_id).copied().unwrap_or_default();
-            for (wrap, condemned) in seed
+        for sealing_key in &self.head().sealing_keys {
+            let needs_old = self.access().needs_condemned(sealing_key).await;
+            let (objects, bytes) = sealed.get(&sealing_key.id).copied().unwrap_or_default();
+            for (wrap, condemned) in sealing_key
                 .wraps
                 .iter()
                 .map(|wrap| (wrap, false))
-                .chain(seed.condemned_wraps.iter().map(|wrap| (wrap, true)))
+                .chain(sealing_key.condemned_wraps.iter().map(|wrap| (wrap, true)))
             {
                 let (kind, name, id) = (&wrap.provider_kind, &wrap.provider_name, &wrap.key_id);
                 let key = (kind.clone(), name.clone(), id.clone());
@@ -174,8 +175,8 @@ impl Vault {
                     provider_kind: kind.clone(),
                     provider_name: name.clone(),
                     key_id: id.clone(),
-                    seeds: 0,
-                    only_seeds: 0,
+                    sealing_keys: 0,
+                    only_sealing_keys: 0,
                     objects: 0,
                     bytes: 0,
                     condemned_wraps: 0,
@@ -187,11 +188,11 @@ impl Vault {
                     continue;
                 }
                 let is_old = !current && !is_recovery(wrap, None);
-                if is_old && lacking.is_some_and(|lacking| !lacking.contains(&seed.seed_id)) {
+                if is_old && lacking.is_some_and(|lacking| !lacking.contains(&sealing_key.id)) {
                     continue;
                 }
-                line.seeds += 1;
-                line.only_seeds += usize::from(seed.wraps.len() == 1);
+                line.sealing_keys += 1;
+                line.only_sealing_keys += usize::from(sealing_key.wraps.len() == 1);
                 line.objects += objects;
                 line.bytes += bytes;
             }
@@ -211,22 +212,22 @@ impl Vault {
 
     /// Says so if `configured` is not the vault's recovery key, or no single one opens everything.
     pub async fn recovery_key_problem(&self, configured: Option<Recipient>) -> Option<String> {
-        let (own, seeds) = (self.recovery_key(), &self.head().seeds);
-        let mut wraps = seeds.iter().flat_map(|seed| &seed.wraps);
+        let (own, sealing_keys) = (self.recovery_key(), &self.head().sealing_keys);
+        let mut wraps = sealing_keys.iter().flat_map(|sealing_key| &sealing_key.wraps);
         let key_id = match configured.or(own) {
             Some(key) => key.key_id(),
             None => wraps.find(|wrap| is_recovery(wrap, None))?.key_id.clone(),
         };
         let opens = |wrap: &WrapRef| is_recovery(wrap, None) && wrap.key_id == key_id;
         let mut is_lacking = configured.is_some_and(|key| Some(key) != own);
-        for seed in
-            seeds.iter().filter(|seed| !seed.wraps.is_empty() && !seed.wraps.iter().any(opens))
-        {
-            let Ok(id) = SeedId::from_bytes(&seed.seed_id) else { continue };
-            // No rewrap helps a seed that is lost.
+        for sealing_key in sealing_keys.iter().filter(|sealing_key| {
+            !sealing_key.wraps.is_empty() && !sealing_key.wraps.iter().any(opens)
+        }) {
+            let Ok(id) = SealingKeyId::from_bytes(&sealing_key.id) else { continue };
+            // No rewrap helps a sealing key that is lost.
             is_lacking = is_lacking
                 || !matches!(
-                    self.access().ensure_seed(id).await,
+                    self.access().ensure_key(id).await,
                     Err(AccessError::WrapsGone { .. })
                 );
         }
@@ -243,29 +244,30 @@ impl Vault {
         })
     }
 
-    /// Leaves every seed with a wrap under the first provider, and retires those under other keys.
+    /// Leaves every sealing key with a wrap under the first provider, and retires those under other
+    /// keys.
     #[crate::boxed]
     pub async fn rewrap(&mut self) -> Result<RewrapReport, ChainError> {
         let (providers, unsealed) = (self.access().providers(), self.is_unsealed());
         providers.check_wraps(unsealed).map_err(AccessError::from)?;
         self.refresh().await?;
         self.prepare_to_write().await?;
-        self.access().repair_wraps(&self.head().seeds).await;
+        self.access().repair_wraps(&self.head().sealing_keys).await;
         let access = self.access().clone();
         let operation = self.begin_operation();
         let mut report = RewrapReport::default();
         let mut fresh: BTreeMap<Bytes, Renewal> = BTreeMap::new();
-        for seed in &self.head().seeds {
-            if seed.wraps.is_empty() {
+        for sealing_key in &self.head().sealing_keys {
+            if sealing_key.wraps.is_empty() {
                 continue;
             }
-            let Some(renewal) = Renewal::plan(&access, seed).await? else {
+            let Some(renewal) = Renewal::plan(&access, sealing_key).await? else {
                 report.current += 1;
                 continue;
             };
-            let renewed = match renewal.store_missing_wraps(&access, seed).await {
+            let renewed = match renewal.store_missing_wraps(&access, sealing_key).await {
                 Ok(renewed) => renewed,
-                Err(error) if seed.wraps.iter().all(|wrap| is_recovery(wrap, None)) => {
+                Err(error) if sealing_key.wraps.iter().all(|wrap| is_recovery(wrap, None)) => {
                     tracing::warn!(%error, "cannot rewrap a data key: only the recovery key opens it");
                     report.locked += 1;
                     continue;
@@ -277,7 +279,7 @@ impl Vault {
                 }
                 Err(error) => return Err(error.into()),
             };
-            fresh.insert(seed.seed_id.clone(), renewed);
+            fresh.insert(sealing_key.id.clone(), renewed);
             report.rewrapped += 1;
         }
         let public = access.recipient().map(|key| Bytes::copy_from_slice(key.as_bytes()));
@@ -288,12 +290,15 @@ impl Vault {
         let now_ms = access.clock().now_ms();
         report.number = self
             .small_commit_in(operation, |chain| {
-                let mut draft = Draft::of(Kind::Seed, 0, "rewrap");
+                let mut draft = Draft::of(Kind::SealingKey, 0, "rewrap");
                 draft.recovery_public.clone_from(&recovery_public);
-                for seed in &chain.head().seeds {
-                    // A seed that was retired meanwhile stays retired.
-                    let renewal = fresh.get(&seed.seed_id).filter(|_| !seed.wraps.is_empty());
-                    draft.seeds.extend(renewal.map(|renewal| renewal.applied(seed, now_ms)));
+                for sealing_key in &chain.head().sealing_keys {
+                    // A sealing key that was retired meanwhile stays retired.
+                    let renewal =
+                        fresh.get(&sealing_key.id).filter(|_| !sealing_key.wraps.is_empty());
+                    draft
+                        .sealing_keys
+                        .extend(renewal.map(|renewal| renewal.applied(sealing_key, now_ms)));
                 }
                 Ok(Some(draft))
             })
@@ -301,34 +306,34 @@ impl Vault {
         Ok(report)
     }
 
-    /// Creates a new index seed, which seals commits, bodies and indexes from then on. Objects that
+    /// Creates a new index key, which seals commits, bodies and indexes from then on. Objects that
     /// were sealed under the old one stay readable with it.
-    pub async fn rotate_index_seed(&mut self) -> Result<u64, ChainError> {
+    pub async fn rotate_index_key(&mut self) -> Result<u64, ChainError> {
         self.refresh().await?;
         self.prepare_to_write().await?;
         let access = self.access().clone();
         let operation = self.begin_operation();
-        let index = IndexSeed::random(&mut **access.entropy());
-        let mut seed = access.store_seed(index.seed()).await?;
-        // The seed with the newest time seals, so it must be newer than all others even if the
+        let index = IndexKey::random(&mut **access.entropy());
+        let mut key = access.store_key(index.sealing_key()).await?;
+        // The index key with the newest time seals, so it must be newer than all others even if the
         // clock is behind.
-        let newest = self.head().seeds.iter().map(|seed| seed.created_ms).max().unwrap_or(0);
-        seed.created_ms = seed.created_ms.max(newest + 1);
-        let before = access.sealing_seed();
-        // The commit that names the seed is already sealed under it; its unencrypted
-        // header has the seed's id.
-        access.add_seed(index.seed().clone());
+        let newest = self.head().sealing_keys.iter().map(|key| key.created_ms).max().unwrap_or(0);
+        key.created_ms = key.created_ms.max(newest + 1);
+        let before = access.current_index_key();
+        // The commit that names the key is already sealed under it; its unencrypted header has the
+        // key's id.
+        access.add_key(index.sealing_key().clone());
         let number = self
             .small_commit_in(operation, |_| {
-                let mut draft = Draft::of(Kind::Seed, 0, "a new index seed");
-                draft.seeds.push(seed.clone());
+                let mut draft = Draft::of(Kind::SealingKey, 0, "a new index seed");
+                draft.sealing_keys.push(key.clone());
                 Ok(Some(draft))
             })
             .await;
-        // Without a commit that names the seed, its wraps would be deleted as orphans: seal under
+        // Without a commit that names the key, its wraps would be deleted as orphans: seal under
         // the old one again.
         if let (Err(_), Some(before)) = (&number, before) {
-            access.add_seed(before.seed().clone());
+            access.add_key(before.sealing_key().clone());
         }
         self.drop_writer_keys();
         number?.ok_or(ChainError::ReadOnly)
@@ -352,8 +357,9 @@ mod tests {
             new: vec![wrap(b"ours")],
             ..Renewal::default()
         };
-        let seed = Seed { wraps: vec![wrap(b"theirs"), wrap(b"old")], ..Seed::default() };
-        let changed = planned.applied(&seed, 7);
+        let key =
+            SealingKey { wraps: vec![wrap(b"theirs"), wrap(b"old")], ..SealingKey::default() };
+        let changed = planned.applied(&key, 7);
         assert_eq!(changed.wraps, [wrap(b"ours"), wrap(b"theirs")]);
         assert_eq!(changed.condemned_wraps, [WrapRef { condemned_ms: 7, ..wrap(b"old") }]);
     }

@@ -1,7 +1,7 @@
 //! Several clusters in one vault: adds one, and finds the one that the user selected.
 //!
-//! Each cluster has a random id, seeds, a tag key and a chain of its own below `c/<id>/`; they
-//! share only the root. A cluster is added only on request and only if the root is sound. An
+//! Each cluster has a random id, sealing keys, a tag key and a chain of its own below `c/<id>/`;
+//! they share only the root. A cluster is added only on request and only if the root is sound. An
 //! ambiguous selection is an error.
 
 use crate::chain::access::{Access, AccessError};
@@ -63,7 +63,7 @@ impl Vault {
             .await
     }
 
-    /// The other chains of this vault, which have seeds of their own.
+    /// The other chains of this vault, which have sealing keys of their own.
     pub async fn other_clusters(&self) -> Result<Vec<ClusterId>, StoreError> {
         let mut others = with_commits(self.store()).await?;
         others.retain(|cluster| *cluster != self.access().cluster());

@@ -1,8 +1,8 @@
 //! Fallback chains: snapshots that are taken while the KMS is away, when nobody can open the
 //! cluster's own chain.
 //!
-//! A fallback chain is a cluster of its own in the same vault, `c/<fallback>/…`. Its seeds are
-//! wrapped for the recovery key; the other wraps are added when the KMS is back. Its
+//! A fallback chain is a cluster of its own in the same vault, `c/<fallback>/…`. Its sealing keys
+//! are wrapped for the recovery key; the other wraps are added when the KMS is back. Its
 //! first snapshot contains everything, because the snapshots in the vault cannot be read then.
 //!
 //! The name `relief/<cluster>/<fallback>` shows without encryption which cluster a fallback chain
@@ -122,14 +122,14 @@ impl Vault {
         ClusterId::from_bytes(&self.head().fallback_of).ok()
     }
 
-    /// The number of seeds that only the recovery key opens. A rewrap adds the other wraps when the
-    /// KMS is back.
-    pub fn recovery_only_seeds(&self) -> usize {
-        let seeds = self.head().seeds.iter().filter(|seed| !seed.wraps.is_empty());
-        let alone = |seed: &&crate::proto::Seed| {
-            seed.wraps.iter().all(|wrap| crate::chain::access::is_recovery(wrap, None))
+    /// The number of sealing keys that only the recovery key opens. A rewrap adds the other wraps
+    /// when the KMS is back.
+    pub fn recovery_only_keys(&self) -> usize {
+        let sealing_keys = self.head().sealing_keys.iter().filter(|key| !key.wraps.is_empty());
+        let alone = |key: &&crate::proto::SealingKey| {
+            key.wraps.iter().all(|wrap| crate::chain::access::is_recovery(wrap, None))
         };
-        seeds.filter(alone).count()
+        sealing_keys.filter(alone).count()
     }
 }
 

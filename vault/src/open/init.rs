@@ -31,7 +31,7 @@ use std::sync::Arc;
 
 /// What is needed to open or create a vault.
 pub struct VaultOptions {
-    /// Wrap and open seeds.
+    /// Wrap and open sealing keys.
     pub providers: Providers,
     /// The clocks.
     pub clock: Arc<dyn Clock>,
@@ -83,7 +83,7 @@ impl VaultOptions {
 }
 
 impl Vault {
-    /// Creates a vault with one cluster: root, index seed, first commit. A run that was interrupted
+    /// Creates a vault with one cluster: root, index key, first commit. A run that was interrupted
     /// before its first commit is continued. Of several runs at once, all but one get `Exists`.
     #[crate::boxed]
     pub async fn init(store: Store, mut options: VaultOptions) -> Result<Vault, VaultError> {
@@ -140,8 +140,8 @@ impl Vault {
         created
     }
 
-    /// Opens a vault: root, cluster, and the chain up to its head. This opens only the index seed;
-    /// data seeds are opened when something is read.
+    /// Opens a vault: root, cluster, and the chain up to its head. This opens only the index key;
+    /// data keys are opened when something is read.
     #[crate::boxed]
     pub async fn open(store: Store, mut options: VaultOptions) -> Result<Vault, VaultError> {
         let (wanted, is_named) = (options.cluster, options.cluster_text.is_some());

@@ -9,7 +9,7 @@ use super::{Store, StoreError};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-/// Levels of folders that are searched below a cluster's folder: `c/<cluster>/keys/<seed>`.
+/// Levels of folders that are searched below a cluster's folder: `c/<cluster>/keys/<key>`.
 const DEPTH: u32 = 3;
 
 impl Store {

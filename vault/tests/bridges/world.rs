@@ -57,7 +57,7 @@ pub fn assert_keeps(chain: &Chain, truth: &Chain, case: &str) {
         let kept = chain.state().objects().get(id);
         let kept = kept.unwrap_or_else(|| panic!("{case}: {kind:?} {id} is an orphan"));
         assert_eq!(kept.object.sha256, sound.object.sha256, "{case}");
-        assert_eq!(kept.object.data_seed_id, sound.object.data_seed_id, "{case}");
+        assert_eq!(kept.object.data_key_id, sound.object.data_key_id, "{case}");
         assert_eq!(kept.removed.is_none(), sound.removed.is_none(), "{case}: {kind:?}");
         assert_eq!(kept.condemned, None, "{case}: {kind:?}");
         let lacks = |number: &&u64| sound.is_needed_by(**number) && !kept.is_needed_by(**number);

@@ -35,7 +35,7 @@ fn add_pack(
     messages.iter().for_each(|message| add_times(message, times));
     let streams = [1, 2, 3].map(|class| {
         let frames = (0..object.frames.len()).filter(|frame| object.frames[*frame].class == class);
-        Vec::from_iter(frames.flat_map(|frame| object.frame(frame, &cluster.seeds)))
+        Vec::from_iter(frames.flat_map(|frame| object.frame(frame, &cluster.sealing_keys)))
     });
     let (mut lanes, mut table) = ([&streams[0][..], &streams[1][..]], &streams[2][..]);
     while !table.is_empty() {
@@ -66,7 +66,7 @@ pub fn describe(
             packed_through = pack.message(7).number(3);
         }
         for file in files(&cluster.folder.join(format!("log/{}", epoch.number(1)))) {
-            let object = Object::open(std::fs::read(file).unwrap(), 8, &cluster.seeds);
+            let object = Object::open(std::fs::read(file).unwrap(), 8, &cluster.sealing_keys);
             let message = Message::parse(&object.payload);
             // An original stays beside its pack until a prune deletes it.
             if message.message(1).number(2) <= packed_through {
@@ -76,7 +76,7 @@ pub fn describe(
             previous = sha256(&object.bytes).to_vec();
             add_times(&message, &mut times);
             for frame in 0..object.frames.len() {
-                let (mut records, mut main) = (&object.frame(frame, &cluster.seeds)[..], 0);
+                let (mut records, mut main) = (&object.frame(frame, &cluster.sealing_keys)[..], 0);
                 while !records.is_empty() {
                     main += number(&mut records);
                     let sub = number(&mut records);

@@ -1,4 +1,5 @@
-//! docs/internals/format.md, sections 2, 4 and 5: the envelope, unencrypted objects, and seeds.
+//! docs/internals/format.md, sections 2, 4 and 5: the envelope, unencrypted objects, and sealing
+//! keys.
 
 use super::wire::{Message, take, varint};
 use aes_gcm::aead::{Aead, Payload};
@@ -8,7 +9,7 @@ use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-pub type Seeds = BTreeMap<Vec<u8>, Vec<u8>>;
+pub type SealingKeys = BTreeMap<Vec<u8>, Vec<u8>>;
 
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     Sha256::digest(bytes).into()
@@ -46,8 +47,8 @@ pub enum Provider {
     Identity,
 }
 
-/// Section 5: the seed in a wrap.
-pub fn unwrap_seed(wrap: &Message, provider: &Provider) -> Vec<u8> {
+/// Section 5: the sealing key in a wrap.
+pub fn unwrap_key(wrap: &Message, provider: &Provider) -> Vec<u8> {
     let text = |field: u64| {
         let bytes = wrap.bytes(field);
         let length = u32::try_from(bytes.len()).unwrap().to_le_bytes();
@@ -57,7 +58,7 @@ pub fn unwrap_seed(wrap: &Message, provider: &Provider) -> Vec<u8> {
     let kind = [u8::try_from(wrap.number(6)).unwrap()];
     let created_ms = wrap.signed(15).to_le_bytes();
     let place = [&ids[..], &kind, &created_ms, &text(7), &text(8)].concat();
-    let seed = match provider {
+    let sealing_key = match provider {
         Provider::Identity => {
             assert_eq!(wrap.bytes(7), b"identity");
             wrap.bytes(12)
@@ -76,14 +77,18 @@ pub fn unwrap_seed(wrap: &Message, provider: &Provider) -> Vec<u8> {
             open(&both[..32], &wrap.bytes(11), &aad, &wrap.bytes(12)).expect("the wrap opens")
         }
     };
-    assert_eq!(wrap.bytes(13), expand(&seed, &[b"holdfast/1/seed", &place], 32), "commitment");
-    seed
+    assert_eq!(
+        wrap.bytes(13),
+        expand(&sealing_key, &[b"holdfast/1/seed", &place], 32),
+        "commitment"
+    );
+    sealing_key
 }
 
-/// The seeds of a cluster that its wraps give. Second copies, if there are any, must have the same
-/// bytes.
-pub fn seeds(cluster: &Path, provider: &Provider) -> Seeds {
-    let mut seeds = Seeds::new();
+/// The sealing keys of a cluster that its wraps give. Second copies, if there are any, must have
+/// the same bytes.
+pub fn sealing_keys(cluster: &Path, provider: &Provider) -> SealingKeys {
+    let mut sealing_keys = SealingKeys::new();
     let copies = cluster.join("keys2");
     let read_from = if copies.is_dir() { copies } else { cluster.join("keys") };
     for wrap in files(&read_from) {
@@ -94,9 +99,9 @@ pub fn seeds(cluster: &Path, provider: &Provider) -> Seeds {
         if wrap.bytes(7) == b"recovery" {
             continue;
         }
-        seeds.insert(wrap.bytes(5), unwrap_seed(&wrap, provider));
+        sealing_keys.insert(wrap.bytes(5), unwrap_key(&wrap, provider));
     }
-    seeds
+    sealing_keys
 }
 
 /// All files below a folder.
@@ -129,10 +134,10 @@ pub struct Frame {
     pub plain: u64,
 }
 
-fn key(header: &[u8], class: &str, seed: &[u8], commitment: &[u8]) -> Vec<u8> {
+fn key(header: &[u8], class: &str, sealing_key: &[u8], commitment: &[u8]) -> Vec<u8> {
     let mut zeroed = header.to_vec();
     zeroed[144..208].fill(0);
-    let mut okm = expand(seed, &[b"holdfast/1/", class.as_bytes(), &zeroed], 64);
+    let mut okm = expand(sealing_key, &[b"holdfast/1/", class.as_bytes(), &zeroed], 64);
     assert_eq!(okm.split_off(32), commitment, "{class} commitment");
     okm
 }
@@ -152,7 +157,7 @@ fn padme(length: u64) -> u64 {
 }
 
 impl Object {
-    pub fn open(bytes: Vec<u8>, kind: u8, seeds: &Seeds) -> Object {
+    pub fn open(bytes: Vec<u8>, kind: u8, sealing_keys: &SealingKeys) -> Object {
         let (before, digest) = bytes.split_at(bytes.len() - 32);
         assert_eq!(sha256(before), digest, "trailer");
         let trailer = &bytes[bytes.len() - 64..];
@@ -166,8 +171,8 @@ impl Object {
         assert_eq!(&header[..8], b"HOLDFAST");
         assert_eq!(header[8..16], [1, 0, 1, 0, kind, 1, 0, 0]);
         assert_eq!(header[208..272], [0; 64]);
-        let seed = &seeds[&header[96..112]];
-        let index_key = key(&header, "index", seed, &header[176..208]);
+        let sealing_key = &sealing_keys[&header[96..112]];
+        let index_key = key(&header, "index", sealing_key, &header[176..208]);
         let sealed = &bytes[offset..bytes.len() - 64];
         let plain = sealed.len() as u64 - 16;
         let index = unseal(&index_key, &header, (4, 1, 0, 0, plain), sealed);
@@ -192,10 +197,10 @@ impl Object {
     }
 
     /// The plaintext of a data frame.
-    pub fn frame(&self, number: usize, seeds: &Seeds) -> Vec<u8> {
+    pub fn frame(&self, number: usize, sealing_keys: &SealingKeys) -> Vec<u8> {
         let Frame { class, codec, place, plain } = self.frames[number].clone();
-        let seed = &seeds[&self.header[80..96]];
-        let key = key(&self.header, "data", seed, &self.header[144..176]);
+        let sealing_key = &sealing_keys[&self.header[80..96]];
+        let key = key(&self.header, "data", sealing_key, &self.header[144..176]);
         let last = u8::from(number + 1 == self.frames.len());
         let how = (class, last, codec, number as u64, plain);
         let opened = unseal(&key, &self.header, how, &self.bytes[place]);

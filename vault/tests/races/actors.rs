@@ -158,7 +158,7 @@ pub(super) async fn reader(world: Arc<World>, actor: u64) {
     }
 }
 
-/// Pins and holds snapshots, stores reports, rotates the index seed and rewraps.
+/// Pins and holds snapshots, stores reports, rotates the index key and rewraps.
 pub(super) async fn operator(world: Arc<World>, actor: u64) {
     let mut dice = Dice::new(world.seed * 31 + actor);
     let mut memory = None;
@@ -177,7 +177,7 @@ pub(super) async fn operator(world: Arc<World>, actor: u64) {
                         Report { snapshot: newest, passed: true, level: 2, ..Report::default() };
                     drop(vault.report(&report).await);
                 }
-                3 => drop(vault.rotate_index_seed().await),
+                3 => drop(vault.rotate_index_key().await),
                 _ => drop(vault.rewrap().await),
             }
         };

@@ -203,11 +203,13 @@ impl Checker {
             let twice = self.lives.insert(key, life).is_some();
             ensure(!twice, || format!("{name} is added twice"))?;
         }
-        for (seed, wrap) in
-            commit.seeds.iter().flat_map(|seed| seed.wraps.iter().map(move |wrap| (seed, wrap)))
+        for (sealing_key, wrap) in commit
+            .sealing_keys
+            .iter()
+            .flat_map(|sealing_key| sealing_key.wraps.iter().map(move |wrap| (sealing_key, wrap)))
         {
             for folder in self.names.keys() {
-                let name = format!("{folder}/{}/{}", hex(&seed.seed_id), hex(&wrap.wrap_id));
+                let name = format!("{folder}/{}/{}", hex(&sealing_key.id), hex(&wrap.wrap_id));
                 let there = self.store.get(&name).map(|(bytes, _)| Sha256::digest(bytes));
                 ensure(there.is_some_and(|sha256| sha256[..] == wrap.sha256[..]), || {
                     format!("{name} is named and not in the store")
@@ -272,9 +274,13 @@ impl Checker {
         }
         if self.names.is_wrap(name) {
             let is = |known: &&WrapRef| name.ends_with(&hex(&known.wrap_id));
-            let used = head.seeds.iter().any(|seed| seed.wraps.iter().any(|known| is(&known)));
-            ensure(!used, || "it opens a seed in use".to_owned())?;
-            let mut condemned = head.seeds.iter().flat_map(|seed| &seed.condemned_wraps);
+            let used = head
+                .sealing_keys
+                .iter()
+                .any(|sealing_key| sealing_key.wraps.iter().any(|known| is(&known)));
+            ensure(!used, || "it opens a sealing key in use".to_owned())?;
+            let mut condemned =
+                head.sealing_keys.iter().flat_map(|sealing_key| &sealing_key.condemned_wraps);
             let since_ms = condemned.find(is).map_or(i64::MIN, |known| known.condemned_ms);
             return ensure(at_ms.saturating_sub(since_ms) >= GRACE_MS, || {
                 "a wrap within the grace".to_owned()

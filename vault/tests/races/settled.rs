@@ -27,9 +27,9 @@ pub(super) async fn settled(world: &World) -> (Vec<u64>, Seen) {
         let bytes = change.bytes.as_ref().filter(|bytes| bytes.starts_with(b"HOLDFAST"));
         if let Some(bytes) = bytes {
             let name = ObjectName { kind: ObjectKind::Commit, id: None };
-            let seed = Header::parse(bytes, name).unwrap().index_seed;
-            // If the object was never committed, its seed may be deleted.
-            drop(access.ensure_seed(seed).await);
+            let key = Header::parse(bytes, name).unwrap().index_key;
+            // If the object was never committed, its sealing key may be deleted.
+            drop(access.ensure_key(key).await);
         }
     }
     let owner = (access.vault(), access.cluster());

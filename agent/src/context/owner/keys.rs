@@ -10,7 +10,7 @@ use crate::vaults::{self, KeyFileDigest, OpenError};
 use holdfast_policies::health::{Check, Observation, Stamp, Subject};
 use holdfast_vault::Vault;
 use holdfast_vault::access::AccessError;
-use holdfast_vault::format::SeedId;
+use holdfast_vault::format::SealingKeyId;
 use holdfast_vault::keys::{KeyName, ProviderKind};
 use holdfast_vault::readable::KeyRepair;
 
@@ -48,10 +48,13 @@ impl VaultOwner {
         let held = self.held().data_keys.clone();
         let repair = vault.ensure_readable(&held).await?;
         self.shared.note_kms(repair.kms_failure.is_some());
-        let in_use = vault.head().seeds.iter().filter(|seed| !seed.wraps.is_empty());
-        let in_use = Vec::from_iter(in_use.flat_map(|seed| SeedId::from_bytes(&seed.seed_id)));
+        let in_use =
+            vault.head().sealing_keys.iter().filter(|sealing_key| !sealing_key.wraps.is_empty());
+        let in_use = Vec::from_iter(
+            in_use.flat_map(|sealing_key| SealingKeyId::from_bytes(&sealing_key.id)),
+        );
         // A seed that another thread has added meanwhile may be newer than this head.
-        let is_new = |id: &SeedId| held.data(id).is_none() && held.index(id).is_none();
+        let is_new = |id: &SealingKeyId| held.data(id).is_none() && held.index(id).is_none();
         self.held().data_keys.retain(|id| in_use.contains(id) || is_new(id));
         if let Some(key) = self.note_first_key(&repair, is_first_in_file) {
             let text = format!(

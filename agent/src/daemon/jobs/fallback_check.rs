@@ -144,7 +144,7 @@ impl FallbackChains {
         let cluster = chain.fallback.cluster;
         let (era, number) = match opened {
             _ if chain.newest_commit == 0 => return false,
-            Ok(fallback) if fallback.recovery_only_seeds() == 0 => return false,
+            Ok(fallback) if fallback.recovery_only_keys() == 0 => return false,
             Ok(fallback) => (fallback.head().era, fallback.head().number),
             Err(error) if is_locked(error) => (chain.era, chain.newest_commit),
             Err(error) => {

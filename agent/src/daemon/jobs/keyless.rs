@@ -91,7 +91,7 @@ impl Worker {
     pub(super) async fn rewrap_open_vaults(&mut self, vault: &mut Vault) -> Vec<Alarm> {
         let (mut alarms, mut missing, mut away) = (Vec::new(), 0, false);
         for vault in [vault].into_iter().chain(&mut self.keyless.fallback) {
-            if vault.recovery_only_seeds() == 0 {
+            if vault.recovery_only_keys() == 0 {
                 continue;
             }
             let cluster = vault.access().cluster();
@@ -100,10 +100,10 @@ impl Worker {
                 done.kms_failure.map_or(Ok(done.wrapped), |error| Err(error.into()))
             }) {
                 Ok(0) => {}
-                Ok(seeds) => {
+                Ok(wrapped) => {
                     tracing::info!(
                         %cluster,
-                        seeds,
+                        seeds = wrapped,
                         "Added the wrapped keys that were missing while the KMS was unreachable."
                     );
                 }
@@ -112,7 +112,7 @@ impl Worker {
                     away = true;
                 }
             }
-            let left = vault.recovery_only_seeds();
+            let left = vault.recovery_only_keys();
             missing += left;
             if left > 0 {
                 let action = if away {
@@ -185,7 +185,7 @@ impl Worker {
         };
         *waiting = None;
         context.metrics.waiting.set(0.0);
-        let missing = fallback.recovery_only_seeds();
+        let missing = fallback.recovery_only_keys();
         context.metrics.recovery_only.set(i64::try_from(missing).unwrap_or(i64::MAX));
         if missing > 0 {
             let (number, cluster) = (report.entry.number, fallback.access().cluster());

@@ -50,7 +50,7 @@ struct Vault {
     kept: Vec<u64>,
     forgotten_ms: BTreeMap<u64, i64>,
     holds: Vec<Hold>,
-    seeds: Vec<SeedAge>,
+    sealing_keys: Vec<SealingKeyAge>,
     commits: Vec<CommitFact>,
     floor: u64,
     ledger: u64,
@@ -65,7 +65,7 @@ impl Vault {
             kept: Vec::new(),
             forgotten_ms: BTreeMap::new(),
             holds: Vec::new(),
-            seeds: Vec::new(),
+            sealing_keys: Vec::new(),
             commits: Vec::new(),
             floor: 1,
             ledger: 1,
@@ -86,9 +86,9 @@ impl Vault {
 
     fn snapshot(&mut self, end: &[prop::sample::Index], add: u8) {
         let number = self.commit();
-        // A different seed than that of the commits, which is 2.
-        let seed = id(1_000_000 + number);
-        self.seeds.push(SeedAge { id: seed, created_ms: self.now_ms, in_use: false });
+        // A different sealing key than that of the commits, which is 2.
+        let key = id(1_000_000 + number);
+        self.sealing_keys.push(SealingKeyAge { id: key, created_ms: self.now_ms, in_use: false });
         for index in end {
             let is_live = |object: &&mut ObjectFact| object.removed.is_none();
             let mut live: Vec<_> = self.objects.iter_mut().filter(is_live).collect();
@@ -98,11 +98,12 @@ impl Vault {
             }
         }
         for n in 0..u64::from(add) {
-            let fresh = ObjectFact { seeds: vec![seed], ..object(number * 100 + n, number, None) };
+            let fresh =
+                ObjectFact { sealing_keys: vec![key], ..object(number * 100 + n, number, None) };
             self.objects.push(fresh);
         }
         let body = object(number * 100 + 99, number, Some(number + 1));
-        self.objects.push(ObjectFact { kind: ObjectKind::Body, seeds: vec![seed], ..body });
+        self.objects.push(ObjectFact { kind: ObjectKind::Body, sealing_keys: vec![key], ..body });
         self.kept.push(number);
     }
 
@@ -138,7 +139,7 @@ impl Vault {
             kept: &self.kept,
             holds: &self.holds,
             objects: &self.objects,
-            seeds: &self.seeds,
+            sealing_keys: &self.sealing_keys,
             commits: &self.commits,
             floor: self.floor,
             ledger: Some(self.ledger),
@@ -180,9 +181,11 @@ impl Vault {
                     prop_assert!(self.now_ms - since_ms >= 72 * HOUR_MS);
                 }
             }
-            Target::Seed(gone) => {
-                prop_assert!(!self.objects.iter().any(|object| object.seeds.contains(&gone)));
-                self.seeds.retain(|seed| seed.id != gone);
+            Target::SealingKey(gone) => {
+                prop_assert!(
+                    !self.objects.iter().any(|object| object.sealing_keys.contains(&gone))
+                );
+                self.sealing_keys.retain(|key| key.id != gone);
             }
             Target::Commit(gone) => {
                 prop_assert_eq!(self.commits[0].number, gone, "the oldest commit is deleted first");
@@ -225,9 +228,10 @@ proptest! {
                 object.removed.is_none() || vault.kept.iter().any(|number| needs(&number))
             );
         }
-        let named =
-            |seed: &SeedAge| vault.objects.iter().any(|object| object.seeds.contains(&seed.id));
-        prop_assert!(vault.seeds.iter().all(named));
+        let named = |key: &SealingKeyAge| {
+            vault.objects.iter().any(|object| object.sealing_keys.contains(&key.id))
+        };
+        prop_assert!(vault.sealing_keys.iter().all(named));
         prop_assert!(vault.commits.len() < 256 + 256 + 16);
     }
 }

@@ -87,8 +87,14 @@ impl DrillLog {
             source: vault.store().address().to_owned(),
             cluster: access.cluster().to_string(),
             cluster_name: vault.cluster_name().to_owned(),
-            // The first index seed is never dropped.
-            created_ms: vault.head().seeds.iter().map(|seed| seed.created_ms).min().unwrap_or(0),
+            // The first index key is never dropped.
+            created_ms: vault
+                .head()
+                .sealing_keys
+                .iter()
+                .map(|key| key.created_ms)
+                .min()
+                .unwrap_or(0),
             read_ms: access.clock().now_ms(),
             has_gaps: !chain.gaps().is_empty() || lost_head.is_some(),
             reports: reports?,

@@ -84,7 +84,7 @@ pub struct DrillReport {
     pub sampled: u64,
     /// This machine's name.
     pub host: String,
-    /// Provider and key id that opened each seed.
+    /// Provider and key id that opened each sealing key.
     pub opened_by: Vec<String>,
     /// Whether the vault alone is enough for the control plane.
     pub control_plane: Option<Coverage>,

@@ -1,7 +1,7 @@
 //! Errors of opening sealed objects.
 
 use crate::format::keys::{ServiceError, WrapError};
-use crate::format::{FormatError, SeedId};
+use crate::format::{FormatError, SealingKeyId};
 use crate::store::StoreError;
 
 /// Why a sealed object cannot be opened.
@@ -13,7 +13,7 @@ pub enum AccessError {
     /// The object itself.
     #[error(transparent)]
     Format(#[from] FormatError),
-    /// The first provider cannot wrap a seed, or cannot open the wrap that was just stored.
+    /// The first provider cannot wrap a sealing key, or cannot open the wrap that was just stored.
     #[error(transparent)]
     Wrap(Box<WrapError>),
     /// The KMS does not report its current key id.
@@ -22,46 +22,46 @@ pub enum AccessError {
         /// What it returned.
         source: ServiceError,
     },
-    /// No configured provider opens the seed.
-    #[error("{}", locked(*seed, errors))]
+    /// No configured provider opens the sealing key.
+    #[error("{}", locked(*sealing_key, errors))]
     Locked {
         /// Its id.
-        seed: SeedId,
+        sealing_key: SealingKeyId,
         /// The name of each wrap that was tried, and why it does not open.
         errors: Vec<(String, WrapError)>,
     },
     /// A wrap that was just stored reads back with other content.
     #[error(
-        "data key {seed}: its wrapped key reads back different from what was written; run `holdfast \
+        "data key {sealing_key}: its wrapped key reads back different from what was written; run `holdfast \
          store doctor`"
     )]
     WrapMismatch {
         /// Its id.
-        seed: SeedId,
+        sealing_key: SealingKeyId,
     },
-    /// A commit lists a seed with an invalid id.
+    /// A commit lists a sealing key with an invalid id.
     #[error(
         "the chain lists a data key whose id does not have 16 bytes: run `holdfast vault check`"
     )]
-    BadSeedId,
-    /// The store lists no wrap of this seed, and no head that was read names one.
+    BadSealingKeyId,
+    /// The store lists no wrap of this sealing key, and no head that was read names one.
     #[error(
-        "data key {seed}: the store has no wrapped key for it, so the objects sealed under it cannot \
+        "data key {sealing_key}: the store has no wrapped key for it, so the objects sealed under it cannot \
          be opened"
     )]
     NoWrap {
         /// Its id.
-        seed: SeedId,
+        sealing_key: SealingKeyId,
     },
     /// Every wrap that the head lists was read by name and is missing.
     #[error(
-        "data key {seed}: all {wraps} wrapped keys for it are missing from the store, both copies of \
+        "data key {sealing_key}: all {wraps} wrapped keys for it are missing from the store, both copies of \
          each. The objects sealed under it cannot be opened, unless another copy of the vault has \
          the wrapped keys"
     )]
     WrapsGone {
         /// Its id.
-        seed: SeedId,
+        sealing_key: SealingKeyId,
         /// How many wraps the head lists.
         wraps: usize,
     },
@@ -88,7 +88,7 @@ impl AccessError {
 }
 
 /// A wrong key file is the usual cause, and needs none of the names of objects.
-fn locked(seed: SeedId, errors: &[(String, WrapError)]) -> String {
+fn locked(key: SealingKeyId, errors: &[(String, WrapError)]) -> String {
     let (mut keys, mut given) = (Vec::new(), String::new());
     for (_, error) in errors {
         let needed = match error {
@@ -105,7 +105,7 @@ fn locked(seed: SeedId, errors: &[(String, WrapError)]) -> String {
             _ => {
                 let lines = errors.iter().map(|(name, error)| format!("{name}: {error}"));
                 let lines = Vec::from_iter(lines).join("; ");
-                return format!("data key {seed} cannot be opened: {lines}");
+                return format!("data key {key} cannot be opened: {lines}");
             }
         };
         keys.push(needed.to_string());

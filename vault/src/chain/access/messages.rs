@@ -1,11 +1,11 @@
 //! Seals and opens objects that are read whole: commits, pages, ledgers, reports.
 //!
 //! An object is opened only if its kind, vault and cluster match its reference. If a header asks
-//! for an unknown feature or seed, the checksum is verified first: a damaged header is reported as
-//! damage.
+//! for an unknown feature or sealing key, the checksum is verified first: a damaged header is
+//! reported as damage.
 
 use super::{Access, AccessError};
-use crate::format::keys::IndexSeed;
+use crate::format::keys::IndexKey;
 use crate::format::{
     Expected, FormatError, Header, NewObject, ObjectContext, ObjectId, ObjectName, OpenedCommit,
     OpenedObject, Part, has_sound_trailer, open_commit, open_message, seal_commit, seal_message,
@@ -39,14 +39,14 @@ impl Access {
             let reason = format!("its SHA-256 is not the one in its trailer ({error})").into();
             FormatError::Damaged { object: name, part: Part::Header, reason }.into()
         };
-        // A feature or seed that only a damaged header asks for is reported as damage.
+        // A feature or sealing key that only a damaged header asks for is reported as damage.
         let header = match Header::parse(bytes, name) {
             Err(error) if !error.is_damage() && !has_sound_trailer(bytes) => {
                 return Err(content_error(&error));
             }
             parsed => parsed?,
         };
-        match self.ensure_seed(header.index_seed).await {
+        match self.ensure_key(header.index_key).await {
             Err(error @ AccessError::NoWrap { .. }) if !has_sound_trailer(bytes) => {
                 return Err(content_error(&error));
             }
@@ -57,16 +57,16 @@ impl Access {
 
     /// Seals a commit.
     pub(crate) fn seal_commit(&self, commit: &Commit) -> Result<Bytes, crate::chain::ChainError> {
-        let seed = self.sealing_seed().ok_or(crate::chain::ChainError::ReadOnly)?;
+        let key = self.current_index_key().ok_or(crate::chain::ChainError::ReadOnly)?;
         let id = ObjectId::from_bytes(&commit.attempt_id).expect("drafts carry a random id");
         let new = NewObject::with_id(id, &mut **self.entropy());
-        let sealed = seal_commit(&self.context(&seed), new, commit, Vec::new());
+        let sealed = seal_commit(&self.context(&key), new, commit, Vec::new());
         let (_, bytes) = sealed.map_err(AccessError::from)?;
         Ok(bytes.into())
     }
 
-    /// The ids and the index seed for sealing objects without data frames.
-    pub fn context<'a>(&self, index: &'a IndexSeed) -> ObjectContext<'a> {
+    /// The ids and the index key for sealing objects without data frames.
+    pub fn context<'a>(&self, index: &'a IndexKey) -> ObjectContext<'a> {
         ObjectContext { vault: self.vault, cluster: self.cluster, data: None, index }
     }
 
@@ -76,10 +76,10 @@ impl Access {
         kind: ObjectKind,
         message: &M,
     ) -> Result<ObjectRef, crate::chain::ChainError> {
-        let seed = self.sealing_seed().ok_or(crate::chain::ChainError::ReadOnly)?;
+        let key = self.current_index_key().ok_or(crate::chain::ChainError::ReadOnly)?;
         let new = NewObject::random(&mut **self.entropy());
         let name = self.names.object(kind, new.id());
-        let sealed = seal_message(kind, &self.context(&seed), new, message);
+        let sealed = seal_message(kind, &self.context(&key), new, message);
         let (finished, bytes) = sealed.map_err(AccessError::from)?;
         self.store.put(&name, bytes.into()).await?;
         Ok(finished.reference)
@@ -95,7 +95,7 @@ impl Access {
             let object = ObjectName { kind, id: None };
             FormatError::Refused { object, reason: error.to_string().into() }
         })?;
-        self.ensure_index_seed(reference).await?;
+        self.ensure_index_key(reference).await?;
         let limit = reference.size_bytes.min(MESSAGE_LIMIT);
         let bytes = self.store.get(&self.names.object(kind, id), limit).await?;
         let expected = self.expected(kind, Some(reference));

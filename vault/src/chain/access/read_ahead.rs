@@ -6,7 +6,7 @@
 
 use super::Access;
 use super::wraps::WRAP_LIMIT;
-use crate::format::{Header, ObjectName, SeedId, WrapId};
+use crate::format::{Header, ObjectName, SealingKeyId, WrapId};
 use crate::proto::ObjectKind;
 use crate::store::{Fetch, ObjectInfo, PAGE_OBJECTS, StoreError};
 use bytes::Bytes;
@@ -16,13 +16,13 @@ use std::sync::{MutexGuard, PoisonError};
 
 /// Older answers are not used, as after a question to the operator.
 const MAX_AGE_MS: i64 = 2_000;
-/// The most wraps that are fetched before the head names their seed.
+/// The most wraps that are fetched before the head names their sealing key.
 const MAX_WRAPS: usize = 4;
 
 /// The answers so far.
 #[derive(Default)]
 pub(super) struct ReadAhead {
-    wraps: BTreeSet<(SeedId, WrapId)>,
+    wraps: BTreeSet<(SealingKeyId, WrapId)>,
     /// With the time at which it was asked for, by the clock that also counts suspend.
     log: Option<(i64, LogHints)>,
     /// Objects that never change, by name, with the same time.
@@ -68,29 +68,29 @@ impl Access {
         let ids = |item: &ObjectInfo| {
             let mut parts = item.name.rsplit('/');
             let wrap: WrapId = parts.next()?.parse().ok()?;
-            Some((parts.next()?.parse::<SeedId>().ok()?, wrap))
+            Some((parts.next()?.parse::<SealingKeyId>().ok()?, wrap))
         };
         let pages = [pages.0, pages.1];
-        // The seed at the end of a full page may have more wraps.
+        // The sealing key at the end of a full page may have more wraps.
         let ends = pages.iter().filter_map(|page| ids(page.get(PAGE_OBJECTS - 1)?));
-        let end = ends.map(|(seed, _)| seed).min();
+        let end = ends.map(|(key, _)| key).min();
         let listed = pages.iter().flatten().filter_map(ids);
-        self.ahead().wraps = listed.filter(|(seed, _)| end.is_none_or(|end| *seed < end)).collect();
+        self.ahead().wraps = listed.filter(|(key, _)| end.is_none_or(|end| *key < end)).collect();
     }
 
-    /// The head is usually sealed under the same seed as the status. Nothing is opened here, since
-    /// anybody may have written that header.
+    /// The head is usually sealed under the same index key as the status. Nothing is opened here,
+    /// since anybody may have written that header.
     fn fetch_wraps_ahead(&self) {
         let status = self.ahead().log.as_ref().and_then(|(_, hints)| hints.status.clone());
         let name = ObjectName { kind: ObjectKind::Status, id: None };
         let Some(header) = status.and_then(|bytes| Header::parse(&bytes, name).ok()) else {
             return;
         };
-        if self.keyring().index(&header.index_seed).is_some() {
+        if self.keyring().index(&header.index_key).is_some() {
             return;
         }
-        for wrap in self.wraps_listed_ahead(header.index_seed).into_iter().take(MAX_WRAPS) {
-            let [name, _] = self.names.wrap(header.index_seed, wrap);
+        for wrap in self.wraps_listed_ahead(header.index_key).into_iter().take(MAX_WRAPS) {
+            let [name, _] = self.names.wrap(header.index_key, wrap);
             self.fetch_ahead(name, WRAP_LIMIT);
         }
     }
@@ -132,9 +132,9 @@ impl Access {
         }
     }
 
-    /// The wraps of a seed that were listed ahead.
-    pub(super) fn wraps_listed_ahead(&self, seed: SeedId) -> Vec<WrapId> {
-        self.ahead().wraps.iter().filter(|(own, _)| *own == seed).map(|(_, wrap)| *wrap).collect()
+    /// The wraps of a sealing key that were listed ahead.
+    pub(super) fn wraps_listed_ahead(&self, key: SealingKeyId) -> Vec<WrapId> {
+        self.ahead().wraps.iter().filter(|(own, _)| *own == key).map(|(_, wrap)| *wrap).collect()
     }
 
     /// What was read ahead of the log. Only the first caller gets it.

@@ -1,35 +1,36 @@
-//! Data seeds that the KMS has wrapped in advance, so that a process can begin to write while the
+//! Data keys that the KMS has wrapped in advance, so that a process can begin to write while the
 //! KMS is down. They stay in memory until they are used, and so leave nothing in the store.
 
 use super::wraps::{is_recovery, is_same_key};
 use super::{Access, AccessError};
-use crate::format::keys::{DataSeed, SealedWrap, ServiceError, WrapError};
-use crate::proto::{Commit, Seed, WrapRef};
+use crate::format::keys::{DataKey, SealedWrap, ServiceError, WrapError};
+use crate::proto::{Commit, SealingKey, WrapRef};
 use std::sync::{MutexGuard, PoisonError};
 
 /// Enough for a standby that takes over: the log, its snapshots, its node's files, and one retry.
 const SPARES: usize = 4;
 
-/// A data seed that has sealed nothing, with its wrap under the first provider.
-pub(super) type SpareKey = (DataSeed, SealedWrap);
+/// A data key that has sealed nothing, with its wrap under the first provider.
+pub(super) type SpareKey = (DataKey, SealedWrap);
 
 impl Access {
-    /// Replaces the spare seeds that are used up, or wrapped under an earlier key of the KMS.
+    /// Replaces the spare data keys that are used up, or wrapped under an earlier key of the KMS.
     pub(crate) async fn renew_spares(&self) -> Result<(), AccessError> {
         let first = self.providers.first_key().await;
         let first = first.map_err(|source| AccessError::Service { source })?;
         self.spares().retain(|(_, wrap)| first.has_made(&wrap.reference));
         while self.spares().len() < SPARES {
-            let seed = DataSeed::random(&mut **self.entropy());
-            let wrap = self.wrap_with(&self.providers, seed.seed()).await?;
-            self.spares().push((seed, wrap));
+            let key = DataKey::random(&mut **self.entropy());
+            let wrap = self.wrap_with(&self.providers, key.sealing_key()).await?;
+            self.spares().push((key, wrap));
         }
         Ok(())
     }
 
-    /// A spare seed under a key that `head` needs. Any other key may have been destroyed.
+    /// A spare data key, wrapped under a key that `head` needs. Any other may have been destroyed.
     pub(crate) fn take_spare(&self, head: &Commit) -> Option<SpareKey> {
-        self.spares().pop_if(|(_, wrap)| head.seeds.iter().any(|seed| needs(seed, &wrap.reference)))
+        self.spares()
+            .pop_if(|(_, wrap)| head.sealing_keys.iter().any(|key| needs(key, &wrap.reference)))
     }
 
     /// Whether `error` only means that the KMS is away. One that is well, but refuses to open a
@@ -48,9 +49,9 @@ impl Access {
     }
 }
 
-/// Whether `seed` is in use, and has no other key than that of `own` and a recovery key.
-fn needs(seed: &Seed, own: &WrapRef) -> bool {
-    let mut wraps = seed.wraps.iter().filter(|wrap| !is_recovery(wrap, None)).peekable();
+/// Whether `sealing_key` is in use, and is wrapped only under the key of `own` and a recovery key.
+fn needs(key: &SealingKey, own: &WrapRef) -> bool {
+    let mut wraps = key.wraps.iter().filter(|wrap| !is_recovery(wrap, None)).peekable();
     wraps.peek().is_some() && wraps.all(|wrap| is_same_key(wrap, own))
 }
 
@@ -76,8 +77,9 @@ mod tests {
             (vec![&recovery], false),
             (vec![], false),
         ] {
-            let seed = Seed { wraps: wraps.into_iter().cloned().collect(), ..Seed::default() };
-            assert_eq!(needs(&seed, &old), is_needed, "{seed:?}");
+            let sealing_key =
+                SealingKey { wraps: wraps.into_iter().cloned().collect(), ..SealingKey::default() };
+            assert_eq!(needs(&sealing_key, &old), is_needed, "{sealing_key:?}");
         }
     }
 }

@@ -37,7 +37,7 @@ pub(super) async fn read_bodies(chain: &Chain, first: Option<u64>) -> Result<Bod
         if reference.kind() != ObjectKind::Body || number < first {
             continue;
         }
-        access.ensure_index_seed(reference).await?;
+        access.ensure_index_key(reference).await?;
         let name = access.names().object(ObjectKind::Body, *id);
         let bytes = access.store().get(&name, reference.size_bytes).await?;
         let expected = access.expected(ObjectKind::Body, Some(reference));

@@ -100,7 +100,7 @@ async fn describe(access: &Access, item: &ObjectInfo) -> Result<Option<ObjectRef
         return Ok(None);
     };
     if access.names().object(ObjectKind::Pack, header.object) != item.name
-        || access.ensure_listed_seed(header.index_seed).await.is_err()
+        || access.ensure_listed_key(header.index_key).await.is_err()
     {
         return Ok(None);
     }

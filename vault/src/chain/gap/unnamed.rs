@@ -17,7 +17,7 @@ use bytes::Bytes;
 use std::cmp::Reverse;
 use std::ops::Range;
 
-/// An object that is read whole, with its index seed open.
+/// An object that is read whole, with its index key open.
 struct Found {
     reference: ObjectRef,
     bytes: Bytes,
@@ -35,9 +35,9 @@ pub(super) async fn adopt_files_and_reports(
         let (object, bytes) = (found.reference, found.bytes);
         let expected = access.expected(ObjectKind::Files, Some(&object));
         open_object(&bytes, &expected, &access.keyring()).map_err(AccessError::from)?;
-        // Each version has a seed of its own, which the same commit adds.
-        let mut in_use = head.seeds.iter().filter(|seed| !seed.wraps.is_empty());
-        if in_use.any(|seed| seed.seed_id == object.data_seed_id) {
+        // Each version has a data key of its own, which the same commit adds.
+        let mut in_use = head.sealing_keys.iter().filter(|key| !key.wraps.is_empty());
+        if in_use.any(|key| key.id == object.data_key_id) {
             let (added, removed) = (first_unknown, Some(head.number));
             replay.objects.insert(id, StoredObject { object, added, removed, condemned: None });
         }
@@ -75,7 +75,7 @@ pub(super) async fn packs(chain: &Chain, replay: &Replay) -> Result<Vec<ObjectRe
     // A store that was rolled back may have used the number of an epoch before.
     let is_of_log = |pack: &ObjectRef| {
         let epoch = head.log_epochs().iter().find(|epoch| epoch.epoch == places(pack).start.0);
-        epoch.is_some_and(|it| pack.data_seed_id.is_empty() || it.data_seed_id == pack.data_seed_id)
+        epoch.is_some_and(|it| pack.data_key_id.is_empty() || it.data_key_id == pack.data_key_id)
     };
     candidates.retain(|pack| is_of_log(pack) && !has_expired(head, pack));
     candidates.sort_by_key(|pack| (places(pack).start, Reverse(places(pack).end)));
@@ -153,14 +153,14 @@ async fn read(
         let detail = "it has another id".to_owned();
         return Err(ChainError::Damaged { name: item.name.clone(), detail });
     }
-    access.ensure_listed_seed(header.index_seed).await?;
+    access.ensure_listed_key(header.index_key).await?;
     let reference = ObjectRef {
         kind: kind.into(),
         object_id: id.to_bytes(),
         size_bytes: bytes.len() as u64,
         sha256: Bytes::copy_from_slice(&sha256(&bytes)),
-        data_seed_id: header.data_seed.map(|seed| seed.to_bytes()).unwrap_or_default(),
-        index_seed_id: header.index_seed.to_bytes(),
+        data_key_id: header.data_key.map(|key| key.to_bytes()).unwrap_or_default(),
+        index_key_id: header.index_key.to_bytes(),
         pack: None,
     };
     Ok(Some(Found { reference, bytes }))

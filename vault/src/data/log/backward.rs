@@ -6,7 +6,7 @@ use super::route::{Leg, Route};
 use super::stream::{Object, Objects, Stretch};
 use crate::chain::ChainError;
 use crate::chain::access::AccessError;
-use crate::format::{BLOCK_OBJECTS, OpenedLog, SeedId, block_bit};
+use crate::format::{BLOCK_OBJECTS, OpenedLog, SealingKeyId, block_bit};
 use crate::proto::IndexedKey;
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
@@ -137,11 +137,11 @@ impl Log {
         wanted: &KeyFilter,
     ) -> Result<Changed, ChainError> {
         let run = self.runs().iter().find(|run| run.epoch() == last.position.epoch);
-        let seed = run.and_then(|run| SeedId::from_bytes(&run.listed.data_seed_id).ok());
-        let Some(seed) = seed.filter(|_| !last.message.key_index.is_empty()) else {
+        let key = run.and_then(|run| SealingKeyId::from_bytes(&run.listed.data_key_id).ok());
+        let Some(key) = key.filter(|_| !last.message.key_index.is_empty()) else {
             return Ok(Changed::Objects(u64::MAX));
         };
-        self.access.ensure_seed(seed).await?;
+        self.access.ensure_key(key).await?;
         let index = last.key_index(&self.access.keyring()).map_err(AccessError::from)?;
         let mut keys = index.keys;
         keys.retain(|entry| wanted_objects(entry, wanted) != 0);

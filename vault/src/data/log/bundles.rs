@@ -9,7 +9,7 @@ use super::Place;
 use super::objects::{Log, lock, spawn};
 use super::stream::Stretch;
 use crate::chain::Chain;
-use crate::format::SeedId;
+use crate::format::SealingKeyId;
 use crate::store::{Fetch, MAX_LISTED, ObjectInfo, StoreError};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -115,8 +115,8 @@ pub(crate) async fn unneeded_bundles(chain: &Chain) -> Result<Vec<ObjectInfo>, S
     }
     let (packs, mut listed) =
         (chain.packs(), chain.access().store().list_all(&names.bundles(), MAX_LISTED).await?);
-    let is_unneeded = |(seed, last): (SeedId, u64)| {
-        let own = head.log_epochs().iter().find(|listed| listed.data_seed_id == seed.to_bytes());
+    let is_unneeded = |(key, last): (SealingKeyId, u64)| {
+        let own = head.log_epochs().iter().find(|listed| listed.data_key_id == key.to_bytes());
         own.is_none_or(|own| last < own.first_number.max(packs.end_of(own.epoch)))
     };
     listed.retain(|item| names.parse_bundle(&item.name).is_some_and(is_unneeded));

@@ -51,7 +51,7 @@ pub struct Run {
     pub sizes: BTreeMap<u64, u64>,
     /// Whether every wrapped copy of the epoch's data key is lost, so that its records are
     /// unreadable.
-    pub(super) lacks_seed: bool,
+    pub(super) lacks_data_key: bool,
     /// A revision that the epoch is known to have reached, even if its last objects are lost; 0:
     /// none.
     pub(super) reached: i64,
@@ -135,19 +135,19 @@ impl Run {
             && known.folders.as_ref().is_some_and(|all| !all.contains(&epoch))
         {
             let (listed, numbers, sizes) = (listed.clone(), first..unpacked, Sizes::new());
-            let lacks_seed = chain.lacks_log_seed(epoch).await;
+            let lacks_data_key = chain.lacks_log_key(epoch).await;
             return Ok(Run {
                 listed,
                 numbers,
                 listed_from: unpacked,
                 packed,
                 sizes,
-                lacks_seed,
+                lacks_data_key,
                 reached: 0,
             });
         }
-        let (lacks_seed, listed_end) =
-            futures::join!(chain.lacks_log_seed(epoch), list_end(access, (epoch, lowest), stored));
+        let (lacks_data_key, listed_end) =
+            futures::join!(chain.lacks_log_key(epoch), list_end(access, (epoch, lowest), stored));
         let (mut listed_from, mut sizes) = listed_end?;
         let last = sizes.last_key_value().map_or(0, |(number, _)| *number).max(stored);
         let mut next = listed_from.max(last + 1);
@@ -169,13 +169,13 @@ impl Run {
         let mut reached = end.through_revision;
         // An object's summary is encrypted with the index key, so it is readable without the data
         // key.
-        if let Some((last, _)) = sizes.last_key_value().filter(|_| lacks_seed)
+        if let Some((last, _)) = sizes.last_key_value().filter(|_| lacks_data_key)
             && let Ok(last) = access.read_log(epoch, *last).await
         {
             reached = reached.max(last.through());
         }
         let (listed, numbers) = (listed.clone(), first..next);
-        Ok(Run { listed, numbers, listed_from, packed, sizes, lacks_seed, reached })
+        Ok(Run { listed, numbers, listed_from, packed, sizes, lacks_data_key, reached })
     }
 }
 
@@ -297,16 +297,16 @@ async fn fill_holes(
 }
 
 impl Chain {
-    /// Whether the store has lost every wrap of an epoch's data seed.
-    pub async fn lacks_log_seed(&self, epoch: u64) -> bool {
+    /// Whether the store has lost every wrap of an epoch's data key.
+    pub async fn lacks_log_key(&self, epoch: u64) -> bool {
         let head = self.head();
         let Some(listed) = head.log_epochs().iter().find(|listed| listed.epoch == epoch) else {
             return false;
         };
-        let Some(seed) = head.seeds.iter().find(|seed| seed.seed_id == listed.data_seed_id) else {
+        let Some(key) = head.sealing_keys.iter().find(|key| key.id == listed.data_key_id) else {
             return false;
         };
-        self.access().is_seed_lost(seed).await
+        self.access().is_key_lost(key).await
     }
 }
 

@@ -448,7 +448,7 @@ impl std::fmt::Debug for Log {
 }
 
 impl Access {
-    /// Reads and opens a log object. Needs only the index seed.
+    /// Reads and opens a log object. Needs only the index key.
     #[crate::boxed]
     pub async fn read_log(&self, epoch: u64, number: u64) -> Result<OpenedLog, ChainError> {
         let name = self.names().log(epoch, number);
@@ -466,15 +466,15 @@ impl Access {
     /// Opens the bytes of a log object.
     pub async fn open_log(&self, place: Place, bytes: Bytes) -> Result<OpenedLog, ChainError> {
         let header = Header::parse(&bytes, ObjectName { kind: ObjectKind::Log, id: None });
-        self.ensure_listed_seed(header.map_err(AccessError::from)?.index_seed).await?;
+        self.ensure_listed_key(header.map_err(AccessError::from)?.index_key).await?;
         let expected = self.expected(ObjectKind::Log, None);
         Ok(open_log(bytes, &expected, place, &self.keyring()).map_err(AccessError::from)?)
     }
 
     /// The records of a log object.
     pub async fn log_records(&self, log: &OpenedLog) -> Result<Vec<OwnedRecord>, ChainError> {
-        if let Some(seed) = log.data_seed() {
-            self.ensure_listed_seed(seed).await?;
+        if let Some(key) = log.data_key() {
+            self.ensure_listed_key(key).await?;
         }
         Ok(log.records(&self.keyring()).map_err(AccessError::from)?)
     }

@@ -97,14 +97,14 @@ fn is_repeated(error: &FormatError, attempt: usize) -> bool {
 }
 
 impl PackReader {
-    /// Reads the index. Needs only the index seed.
+    /// Reads the index. Needs only the index key.
     #[crate::boxed]
     pub(super) async fn open_cached(
         (access, store): (&Arc<Access>, &Store),
         pack: &Arc<Pack>,
         cache: Option<Arc<Mutex<Cache>>>,
     ) -> Result<PackReader, ChainError> {
-        access.ensure_index_seed(&pack.object).await?;
+        access.ensure_index_key(&pack.object).await?;
         let (access, store, pack) = (access.clone(), store.clone(), pack.clone());
         let (mut source, mut attempt) = (Source { access, store, pack, cache, whole: None }, 1);
         loop {
@@ -202,7 +202,7 @@ impl PackReader {
 
     /// Its keys, each with its records.
     async fn keys(&self) -> Result<Vec<PackedKey>, ChainError> {
-        self.source.access.ensure_seeds(&self.source.pack.object).await?;
+        self.source.access.ensure_keys(&self.source.pack.object).await?;
         let frames = Vec::from_iter(self.index.frames(FrameClass::Bucket).map(|(_, frame)| *frame));
         self.index.keys(&self.plain(&frames).await?).map_err(|error| self.source.error(error))
     }

@@ -17,7 +17,7 @@ use crate::chain::{Chain, ChainError, Draft};
 use crate::data::vault::Vault;
 use crate::format::{
     FrameClass, LiveHash, NewObject, ObjectContext, OpenedLog, OwnedRecord, PackBuilder, Record,
-    SeedId,
+    SealingKeyId,
 };
 use crate::proto::action::Kind;
 use crate::proto::{LogObject, ObjectKind};
@@ -134,7 +134,7 @@ impl Vault {
         let log = Log::list_ends(self.chain()).await?.with_bundles();
         let mut packer =
             Packer { chain: self.chain(), log: log.clone(), options, stored: Vec::new() };
-        for run in log.runs().iter().filter(|run| !run.lacks_seed) {
+        for run in log.runs().iter().filter(|run| !run.lacks_data_key) {
             for numbers in log.unpacked(run.epoch(), run.numbers.clone()) {
                 packer.pack(run, numbers).await?;
             }
@@ -225,14 +225,14 @@ impl Packer<'_> {
         read: Result<OpenedLog, ChainError>,
     ) -> Result<(OpenedLog, Vec<(OwnedRecord, FrameClass)>), ChainError> {
         let (object, access) = (read?, self.chain.access());
-        if let Some(seed) = object.data_seed() {
-            access.ensure_listed_seed(seed).await?;
+        if let Some(key) = object.data_key() {
+            access.ensure_listed_key(key).await?;
         }
         let records = object.records_with_classes(&access.keyring()).map_err(AccessError::from)?;
         Ok((object, records))
     }
 
-    /// Seals a pack under the data seed of its epoch, uploads it, and reads it back.
+    /// Seals a pack under the data key of its epoch, uploads it, and reads it back.
     async fn store(&mut self, run: &Run, open: Open) -> Result<(), ChainError> {
         let Open { builder, fingerprints, object_bytes } = open;
         if fingerprints.is_empty() {
@@ -243,13 +243,13 @@ impl Packer<'_> {
         let name = access.names().object(ObjectKind::Pack, new.id());
         let damaged =
             |detail: &str| ChainError::Damaged { name: name.clone(), detail: detail.to_owned() };
-        let seed = SeedId::from_bytes(&run.listed.data_seed_id)
+        let key = SealingKeyId::from_bytes(&run.listed.data_key_id)
             .map_err(|_| damaged("its epoch has no data key"))?;
-        access.ensure_listed_seed(seed).await?;
+        access.ensure_listed_key(key).await?;
         let (object, bytes) = {
             let (index, keyring) =
-                (access.sealing_seed().ok_or(ChainError::ReadOnly)?, access.keyring());
-            let context = ObjectContext { data: keyring.data(&seed), ..access.context(&index) };
+                (access.current_index_key().ok_or(ChainError::ReadOnly)?, access.keyring());
+            let context = ObjectContext { data: keyring.data(&key), ..access.context(&index) };
             let settings = (self.options.zstd_level, access.clock().now_ms());
             builder.seal(&context, new, settings).map_err(AccessError::from)?
         };

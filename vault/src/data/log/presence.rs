@@ -189,10 +189,10 @@ impl Log {
     /// Why an object cannot be read, as far as that is known.
     pub(super) fn fault(&self, place @ (epoch, number): Place) -> Option<String> {
         let absence = (!self.is_early(place)).then(|| self.absence(place, self.size(place)));
-        let lacks_seed = self.run(epoch).is_some_and(|run| run.lacks_seed).then(|| {
+        let lacks_data_key = self.run(epoch).is_some_and(|run| run.lacks_data_key).then(|| {
             format!("the wrapped keys of {} are missing", self.access.names().log(epoch, number))
         });
-        let fault = absence.flatten().or(lacks_seed);
+        let fault = absence.flatten().or(lacks_data_key);
         fault.or_else(|| {
             let learned = self.learned();
             let own = learned.damaged.get(&place)?;
@@ -206,7 +206,7 @@ impl Log {
 
     /// The first of these objects that has a [`Log::fault`].
     pub(super) fn first_fault(&self, run: &Run, numbers: Range<u64>) -> Option<u64> {
-        if numbers.is_empty() || run.lacks_seed {
+        if numbers.is_empty() || run.lacks_data_key {
             return numbers.min();
         }
         let places = (run.epoch(), numbers.start)..(run.epoch(), numbers.end);
@@ -228,7 +228,7 @@ impl Log {
     pub(crate) async fn is_pack_unavailable(&self, pack: &Arc<Pack>) -> Result<bool, ChainError> {
         match self.open_pack(pack).await {
             Err(error) if error.is_unavailable() => Ok(true),
-            Err(error) if !error.is_loss() && self.has_seed(pack.range.epoch) => Err(error),
+            Err(error) if !error.is_loss() && self.has_data_key(pack.range.epoch) => Err(error),
             _ => Ok(false),
         }
     }
@@ -253,9 +253,9 @@ impl Log {
         Ok(false)
     }
 
-    /// Whether the store has a wrap of an epoch's data seed.
-    pub(crate) fn has_seed(&self, epoch: u64) -> bool {
-        self.run(epoch).is_some_and(|run| !run.lacks_seed)
+    /// Whether the store has a wrap of an epoch's data key.
+    pub(crate) fn has_data_key(&self, epoch: u64) -> bool {
+        self.run(epoch).is_some_and(|run| !run.lacks_data_key)
     }
 
     /// Whether an object of this run has no [`Log::fault`].

@@ -8,8 +8,8 @@ use crate::chain::access::{Access, AccessError, sha256};
 use crate::chain::writer::WriterKeys;
 use crate::chain::{Chain, ChainError, Draft};
 use crate::data::vault::Vault;
-use crate::format::SeedId;
-use crate::format::keys::DataSeed;
+use crate::format::SealingKeyId;
+use crate::format::keys::DataKey;
 use crate::format::remarks::with_skew;
 use crate::format::{BLOCK_OBJECTS, ChangedKeys, LogRecords, NewObject, ObjectContext, seal_log};
 use crate::proto::action::Kind;
@@ -41,7 +41,7 @@ pub struct NewEpoch {
 #[derive(Debug)]
 pub struct LogWriter {
     access: Arc<Access>,
-    data: DataSeed,
+    data: DataKey,
     last: LogPosition,
     /// The keys of the block so far; `None`: another process has begun the block.
     block: Option<ChangedKeys>,
@@ -68,7 +68,7 @@ impl Vault {
         self.prepare_to_write().await?;
         let (operation, access) = (self.begin_operation(), self.access().clone());
         let keys = WriterKeys::create(self.chain()).await?;
-        let clocks = access.clocks_by_wrap(keys.seed()).await;
+        let clocks = access.clocks_by_wrap(keys.sealing_key()).await;
         let host = clocks.map_or_else(|| new.host.clone(), |clocks| with_skew(&new.host, clocks));
         // A store that was rolled back may have objects of epochs that its chain does not know.
         let mut folders = access.epoch_folders(access.store()).await?;
@@ -94,7 +94,7 @@ impl Vault {
             log.epochs.push(LogEpoch {
                 epoch,
                 timeline_id: new.timeline_id.clone(),
-                data_seed_id: keys.seed().seed_id.clone(),
+                data_key_id: keys.sealing_key().id.clone(),
                 first_number: 1,
                 since_number: head.number + 1,
                 begun_ms: time_ms,
@@ -104,7 +104,7 @@ impl Vault {
             Ok(Some(Draft {
                 new_epoch: Some(epoch),
                 revision_log: Some(log),
-                seeds: vec![keys.seed().clone()],
+                sealing_keys: vec![keys.sealing_key().clone()],
                 high_water: Some(HighWater {
                     revision: new.served_revision,
                     time_ms,
@@ -134,9 +134,9 @@ impl Vault {
     pub async fn resume_epoch(&self, last: LogPosition) -> Result<LogWriter, ChainError> {
         let (access, epochs) = (self.access().clone(), self.head().log_epochs());
         let epoch = epochs.iter().find(|epoch| epoch.epoch == last.epoch);
-        let id = epoch.and_then(|epoch| SeedId::from_bytes(&epoch.data_seed_id).ok());
+        let id = epoch.and_then(|epoch| SealingKeyId::from_bytes(&epoch.data_key_id).ok());
         let id = id.ok_or(ChainError::ReadOnly)?;
-        access.ensure_seed(id).await?;
+        access.ensure_key(id).await?;
         let data = access.keyring().data(&id).cloned().ok_or(ChainError::ReadOnly)?;
         let block = last.number.is_multiple_of(BLOCK_OBJECTS).then(ChangedKeys::default);
         Ok(LogWriter { access, data, last, block, clock: WriterClock::default() })
@@ -192,7 +192,7 @@ impl LogWriter {
         records: &LogRecords,
         zstd_level: i32,
     ) -> Result<SealedLog, ChainError> {
-        let index = self.access.sealing_seed().ok_or(ChainError::ReadOnly)?;
+        let index = self.access.current_index_key().ok_or(ChainError::ReadOnly)?;
         let context = ObjectContext { data: Some(&self.data), ..self.access.context(&index) };
         let new = NewObject::random(&mut **self.access.entropy());
         let through_revision = message.through_revision();

@@ -133,7 +133,7 @@ async fn read_one(access: &Access, id: u64, object: &ObjectInfo) -> Result<Recor
 /// Replaces the record of `node`.
 ///
 /// # Errors
-/// The store refuses, or the chain's index seed is not open.
+/// The store refuses, or the chain's index key is not open.
 pub async fn write(access: &Access, node: &Node) -> Result<(), ChainError> {
     let bytes = seal_as_status(access, &node.to_proto())?;
     Ok(put(access, access.store(), node.id, bytes).await?)

@@ -1,16 +1,16 @@
-//! Finds the wraps that one seed lacks, and stores them.
+//! Finds the wraps that one sealing key lacks, and stores them.
 
 use crate::chain::access::{Access, AccessError, is_recovery, is_same_key};
-use crate::format::SeedId;
+use crate::format::SealingKeyId;
 use crate::format::keys::{KeyName, Keyring, ProviderKind, ServiceError, WrapError};
-use crate::proto::{Seed, WrapRef};
+use crate::proto::{SealingKey, WrapRef};
 use crate::store::StoreError;
 
-/// A seed gets no wrap for a further version of a KMS's key beyond this number, because every
-/// commit lists all wraps. The KMS opens the earlier ones, and `status` asks for a rewrap.
+/// A sealing key gets no wrap for a further version of a KMS's key beyond this number, because
+/// every commit lists all wraps. The KMS opens the earlier ones, and `status` asks for a rewrap.
 pub(crate) const MAX_KEY_VERSIONS: usize = 8;
 
-/// How much of a seed is checked.
+/// How much of a sealing key is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Depth {
     /// The head's list is believed.
@@ -20,7 +20,7 @@ pub(super) enum Depth {
     AllWraps,
 }
 
-/// What a seed lacks.
+/// What a sealing key lacks.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Lack {
     /// The first key does not open it.
@@ -36,7 +36,7 @@ pub(super) struct Lack {
 /// The result of [`add`].
 pub(super) enum Added {
     Wraps(NewWraps),
-    /// The seed cannot be opened.
+    /// The sealing key cannot be opened.
     Locked,
     Nothing,
 }
@@ -58,28 +58,28 @@ enum Presence {
     Lost,
 }
 
-/// Whether the seed has no wrap besides those under `key` and for a recovery key.
-pub(super) fn has_only(seed: &Seed, key: &KeyName) -> bool {
-    seed.wraps.iter().any(|wrap| key.has_made(wrap))
-        && seed.wraps.iter().all(|wrap| key.has_made(wrap) || is_recovery(wrap, None))
-        && seed.condemned_wraps.is_empty()
+/// Whether the sealing key has no wrap besides those under `key` and for a recovery key.
+pub(super) fn has_only(sealing_key: &SealingKey, key: &KeyName) -> bool {
+    sealing_key.wraps.iter().any(|wrap| key.has_made(wrap))
+        && sealing_key.wraps.iter().all(|wrap| key.has_made(wrap) || is_recovery(wrap, None))
+        && sealing_key.condemned_wraps.is_empty()
 }
 
-/// `None`: the seed lacks nothing.
+/// `None`: the sealing key lacks nothing.
 pub(super) async fn examine(
     access: &Access,
-    seed: &Seed,
+    key: &SealingKey,
     first: &KeyName,
     depth: Depth,
 ) -> Result<Option<Lack>, StoreError> {
-    let mut wraps = Vec::from_iter(&seed.wraps);
+    let mut wraps = Vec::from_iter(&key.wraps);
     wraps.sort_by_key(|wrap| !first.has_made(wrap));
     let mut lack = Lack { first_key: true, ..Lack::default() };
     for wrap in wraps {
         let is_settled = depth == Depth::FirstKey && !lack.first_key && lack.lost.is_empty();
         let found = match depth == Depth::Head || is_settled {
             true => Presence::Readable,
-            false => presence(access, seed, wrap).await?,
+            false => presence(access, key, wrap).await?,
         };
         match found {
             Presence::Readable => {
@@ -94,9 +94,13 @@ pub(super) async fn examine(
     Ok((lack.first_key || !lack.lost.is_empty()).then_some(lack))
 }
 
-async fn presence(access: &Access, seed: &Seed, wrap: &WrapRef) -> Result<Presence, StoreError> {
+async fn presence(
+    access: &Access,
+    key: &SealingKey,
+    wrap: &WrapRef,
+) -> Result<Presence, StoreError> {
     let mut found = Ok(Presence::Lost);
-    for name in access.wrap_names(seed, wrap) {
+    for name in access.wrap_names(key, wrap) {
         match access.read_copy(&name, wrap).await {
             Ok(Some(_)) => return Ok(Presence::Readable),
             Ok(None) => {}
@@ -108,12 +112,12 @@ async fn presence(access: &Access, seed: &Seed, wrap: &WrapRef) -> Result<Presen
     found
 }
 
-/// Stores a wrap under the first key if the seed lacks one, and one for each lost wrap whose key is
-/// at hand.
+/// Stores a wrap under the first key if the sealing key lacks one, and one for each lost wrap whose
+/// key is at hand.
 pub(super) async fn add(
     access: &Access,
     held: &Keyring,
-    (seed, lack): (&Seed, &Lack),
+    (key, lack): (&SealingKey, &Lack),
     first: &KeyName,
 ) -> Result<Added, AccessError> {
     let versions = lack.readable.iter().filter(|wrap| first.is_provider_of(wrap)).count();
@@ -128,11 +132,13 @@ pub(super) async fn add(
         return Ok(Added::Nothing);
     }
     providers.check_wraps(access.is_unsealed())?;
-    let id = SeedId::from_bytes(&seed.seed_id).map_err(|_| AccessError::BadSeedId)?;
-    let secret = match held.seed(&id) {
+    let id = SealingKeyId::from_bytes(&key.id).map_err(|_| AccessError::BadSealingKeyId)?;
+    let secret = match held.sealing_key(&id) {
         Some(secret) => secret,
-        None => match access.ensure_seed(id).await {
-            Ok(()) => access.keyring().seed(&id).ok_or(AccessError::NoWrap { seed: id })?,
+        None => match access.ensure_key(id).await {
+            Ok(()) => {
+                access.keyring().sealing_key(&id).ok_or(AccessError::NoWrap { sealing_key: id })?
+            }
             Err(AccessError::Store(error)) if !error.is_lost_or_unavailable() => {
                 return Err(error.into());
             }
@@ -143,7 +149,7 @@ pub(super) async fn add(
             }
         },
     };
-    let mut wraps = NewWraps { known: seed.wraps.clone(), ..NewWraps::default() };
+    let mut wraps = NewWraps { known: key.wraps.clone(), ..NewWraps::default() };
     if needs_first {
         let wrap = access.store_wrap(&secret).await?;
         if !first.has_made(&wrap) {
@@ -154,8 +160,8 @@ pub(super) async fn add(
         wraps.new.push(wrap);
     }
     for lost in &lack.lost {
-        let has_key = |wraps: &[WrapRef]| wraps.iter().any(|wrap| is_same_key(wrap, lost));
-        if !has_key(&wraps.new) && !has_key(&lack.readable) {
+        let has_data_key = |wraps: &[WrapRef]| wraps.iter().any(|wrap| is_same_key(wrap, lost));
+        if !has_data_key(&wraps.new) && !has_data_key(&lack.readable) {
             let renewed = match (recipient, providers.only_local_key_of(lost)) {
                 (_, Some(only)) => access.store_wrap_with(&only, &secret).await?,
                 (Some(recipient), None) if is_of_recipient(lost) => {
@@ -170,7 +176,7 @@ pub(super) async fn add(
     Ok(Added::Wraps(wraps))
 }
 
-/// Whether a configured KMS may open the seed once it answers again.
+/// Whether a configured KMS may open the sealing key once it answers again.
 fn waits_for_kms(error: &AccessError) -> bool {
     let is_away = |error: &WrapError| {
         matches!(error, WrapError::Service { source: ServiceError::Unavailable { .. }, .. })
@@ -180,26 +186,27 @@ fn waits_for_kms(error: &AccessError) -> bool {
 }
 
 impl NewWraps {
-    /// The seed's entry in the commit after the one that lists it as `seed`. `None`: no change.
-    pub(super) fn apply(&self, seed: &Seed, now_ms: i64) -> Option<Seed> {
-        // A seed that was retired meanwhile stays retired.
-        if seed.wraps.is_empty() {
+    /// The sealing key's entry in the commit after the one that lists it as `sealing_key`. `None`:
+    /// no change.
+    pub(super) fn apply(&self, key: &SealingKey, now_ms: i64) -> Option<SealingKey> {
+        // A sealing key that was retired meanwhile stays retired.
+        if key.wraps.is_empty() {
             return None;
         }
         let is_added_by_another = |new: &WrapRef| {
-            seed.wraps.iter().any(|wrap| is_same_key(wrap, new) && !self.known.contains(wrap))
+            key.wraps.iter().any(|wrap| is_same_key(wrap, new) && !self.known.contains(wrap))
         };
         let new = self.new.iter().filter(|new| !is_added_by_another(new));
-        let mut wraps = Vec::from_iter(new.chain(&seed.wraps).cloned());
+        let mut wraps = Vec::from_iter(new.chain(&key.wraps).cloned());
         let sound =
             Vec::from_iter(wraps.iter().filter(|wrap| !self.replaced.contains(wrap)).cloned());
         let is_replaced = |wrap: &mut WrapRef| {
             self.replaced.contains(wrap) && sound.iter().any(|other| is_same_key(other, wrap))
         };
         let replaced = wraps.extract_if(.., is_replaced);
-        let mut condemned_wraps = seed.condemned_wraps.clone();
+        let mut condemned_wraps = key.condemned_wraps.clone();
         condemned_wraps.extend(replaced.map(|wrap| WrapRef { condemned_ms: now_ms, ..wrap }));
-        (wraps != seed.wraps).then(|| Seed { wraps, condemned_wraps, ..seed.clone() })
+        (wraps != key.wraps).then(|| SealingKey { wraps, condemned_wraps, ..key.clone() })
     }
 }
 
@@ -211,27 +218,27 @@ mod tests {
         WrapRef { wrap_id: vec![id].into(), key_id: key.to_owned(), ..WrapRef::default() }
     }
 
-    fn seed(wraps: &[WrapRef]) -> Seed {
-        Seed { wraps: wraps.to_vec(), ..Seed::default() }
+    fn sealing_key(wraps: &[WrapRef]) -> SealingKey {
+        SealingKey { wraps: wraps.to_vec(), ..SealingKey::default() }
     }
 
     #[test]
     fn of_two_writers_only_the_first_adds_its_wrap() {
         let known = vec![wrap(1, "old")];
         let ours = NewWraps { new: vec![wrap(2, "new")], known, replaced: Vec::new() };
-        let first = ours.apply(&seed(&ours.known), 7).unwrap();
-        assert_eq!(first, seed(&[wrap(2, "new"), wrap(1, "old")]));
-        assert_eq!(ours.apply(&seed(&[wrap(3, "new"), wrap(1, "old")]), 7), None);
-        assert_eq!(ours.apply(&seed(&[]), 7), None, "the seed was retired");
+        let first = ours.apply(&sealing_key(&ours.known), 7).unwrap();
+        assert_eq!(first, sealing_key(&[wrap(2, "new"), wrap(1, "old")]));
+        assert_eq!(ours.apply(&sealing_key(&[wrap(3, "new"), wrap(1, "old")]), 7), None);
+        assert_eq!(ours.apply(&sealing_key(&[]), 7), None, "the sealing key was retired");
     }
 
     #[test]
     fn a_lost_wrap_stays_listed_unless_its_key_has_another() {
         let known = vec![wrap(1, "key"), wrap(2, "key")];
         let ours = NewWraps { new: Vec::new(), replaced: vec![wrap(1, "key")], known };
-        let changed = ours.apply(&seed(&ours.known), 7).unwrap();
+        let changed = ours.apply(&sealing_key(&ours.known), 7).unwrap();
         assert_eq!(changed.wraps, [wrap(2, "key")]);
         assert_eq!(changed.condemned_wraps, [WrapRef { condemned_ms: 7, ..wrap(1, "key") }]);
-        assert_eq!(ours.apply(&seed(&[wrap(1, "key"), wrap(4, "other")]), 7), None);
+        assert_eq!(ours.apply(&sealing_key(&[wrap(1, "key"), wrap(4, "other")]), 7), None);
     }
 }

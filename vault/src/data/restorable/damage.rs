@@ -83,12 +83,11 @@ impl Chain {
         let snapshots = self.catalogue().numbers();
         let broken = self.broken_snapshots();
         let mut unavailable = BTreeSet::from_iter(broken.keys().copied());
-        for seed in &self.head().seeds {
-            let mut wraps = seed.wraps.iter().flat_map(|wrap| self.access().wrap_names(seed, wrap));
+        for key in &self.head().sealing_keys {
+            let mut wraps = key.wraps.iter().flat_map(|wrap| self.access().wrap_names(key, wrap));
             if wraps.any(|name| is_unavailable(&name)) {
                 let sealed = self.state().objects().values().filter(|stored| {
-                    [&stored.object.data_seed_id, &stored.object.index_seed_id]
-                        .contains(&&seed.seed_id)
+                    [&stored.object.data_key_id, &stored.object.index_key_id].contains(&&key.id)
                 });
                 unavailable.extend(sealed.flat_map(|stored| stored.needed_by(&snapshots)));
             }

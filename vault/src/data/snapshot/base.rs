@@ -252,7 +252,7 @@ pub async fn read_index(
 ) -> Result<SegmentIndex, SnapshotError> {
     let object = segment.object.clone().unwrap_or_default();
     let name = access.names().object(ObjectKind::Segment, id_of(segment)?);
-    access.ensure_index_seed(&object).await?;
+    access.ensure_index_key(&object).await?;
 
     access.store().keep(&name, object.size_bytes, &object.sha256).await;
     let end = segment.index_offset.saturating_add(segment.index_length);

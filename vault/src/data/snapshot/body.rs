@@ -158,7 +158,7 @@ async fn spill(
     large: Large,
     inline: bool,
 ) -> Result<(Box<dyn Source>, SmallBucket, Uploaded), SnapshotError> {
-    let index = access.sealing_seed().ok_or(crate::chain::ChainError::ReadOnly)?;
+    let index = access.current_index_key().ok_or(crate::chain::ChainError::ReadOnly)?;
     let new = NewObject::random(&mut **access.entropy());
     let context = ObjectContext { data: Some(keys.data()), ..access.context(&index) };
     let buffer = UploadBuffer::default();
@@ -213,7 +213,7 @@ pub async fn store(
     message: Body,
     buckets: &[Bucket],
 ) -> Result<ObjectRef, SnapshotError> {
-    let index = access.sealing_seed().ok_or(crate::chain::ChainError::ReadOnly)?;
+    let index = access.current_index_key().ok_or(crate::chain::ChainError::ReadOnly)?;
     let new = NewObject::random(&mut **access.entropy());
     let context = ObjectContext { data: Some(keys.data()), ..access.context(&index) };
     let name = access.names().object(ObjectKind::Body, new.id());

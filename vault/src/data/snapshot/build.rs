@@ -7,7 +7,7 @@
 
 use crate::chain::access::{Access, AccessError};
 use crate::data::snapshot::walk::{Emit, Rev, SourceRecord, Target};
-use crate::format::keys::{DataSeed, IndexSeed};
+use crate::format::keys::{DataKey, IndexKey};
 use crate::format::{
     Compressor, FormatError, NewObject, ObjectContext, ObjectId, Record, SegmentSettings,
     SegmentWriter, TagKey,
@@ -32,8 +32,8 @@ pub enum UploadEvent {
 /// The unfinished segments of one snapshot.
 pub struct SegmentBuilders {
     access: Arc<Access>,
-    data: DataSeed,
-    index: IndexSeed,
+    data: DataKey,
+    index: IndexKey,
     tag_key: TagKey,
     settings: SegmentSettings,
     inline: bool,
@@ -97,8 +97,8 @@ impl SegmentBuilders {
     /// No segment is open yet.
     pub fn new(
         access: Arc<Access>,
-        data: DataSeed,
-        index: IndexSeed,
+        data: DataKey,
+        index: IndexKey,
         settings: BuildSettings,
     ) -> SegmentBuilders {
         SegmentBuilders {

@@ -132,11 +132,11 @@ impl SnapshotReader {
         let mut restored = Vec::new();
         for segment in &body.segments {
             if segment.class() != Class::Contested && segment.live_count > 0 {
-                access.ensure_seeds(&segment.object.clone().unwrap_or_default()).await?;
+                access.ensure_keys(&segment.object.clone().unwrap_or_default()).await?;
                 restored.push((access.clone(), segment.clone()));
             }
         }
-        access.ensure_seeds(&reference).await?;
+        access.ensure_keys(&reference).await?;
         let mut indexes = futures::stream::iter(restored).map(index_of).buffered(INDEXES);
         let (mut segments, mut frames) = (Vec::new(), Vec::new());
         let keyring = access.keyring();
@@ -217,7 +217,7 @@ impl SnapshotReader {
             self.sealed_body.get_or_init(|| bytes);
             return Ok(entries);
         };
-        access.ensure_seeds(reference).await?;
+        access.ensure_keys(reference).await?;
         let id = ObjectId::from_bytes(&reference.object_id)
             .map_err(|error| SnapshotError::Base { detail: error.to_string() })?;
         let name = access.names().object(ObjectKind::Spill, id);

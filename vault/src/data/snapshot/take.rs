@@ -78,10 +78,10 @@ pub async fn take(
             if let Some(outcome) = covered(chain, started, &prepared.facts, options) {
                 return Ok(outcome);
             }
-            // Rarely false here: a prune retires a seed only if it is a week old and no object uses
-            // it.
+            // Rarely false here: a prune retires a data key only if it is a week old and no object
+            // uses it.
             if !keys.is_usable(chain) {
-                return Err(SnapshotError::SeedRetired);
+                return Err(SnapshotError::DataKeyRetired);
             }
             recheck(&access, &prepared.uploaded).await?;
             keys.recheck(chain).await?;
@@ -145,7 +145,7 @@ async fn prepare(
     options: &SnapshotOptions,
 ) -> Result<PrepareResult, SnapshotError> {
     let access = chain.access().clone();
-    let index = access.sealing_seed().ok_or(ChainError::ReadOnly)?;
+    let index = access.current_index_key().ok_or(ChainError::ReadOnly)?;
     let mut facts = source.facts();
     let mode = match &options.new_timeline {
         Some(_) => Mode::NewTimeline,

@@ -229,10 +229,10 @@ impl OpenSegments {
         let mut opened = OpenSegments::new(access.clone());
         let reads = segments.into_iter().map(|(id, segment)| async move {
             let object = segment.object.clone().unwrap_or_default();
-            let (index, seeds) =
-                futures::join!(read_index(access, &segment), access.ensure_seeds(&object));
+            let (index, sealing_keys) =
+                futures::join!(read_index(access, &segment), access.ensure_keys(&object));
             let index = index?;
-            seeds?;
+            sealing_keys?;
             Ok::<_, SnapshotError>((id, index))
         });
         let reads: Vec<_> = reads.collect();
@@ -244,8 +244,8 @@ impl OpenSegments {
     }
 
     async fn put(&mut self, id: ObjectId, index: SegmentIndex) -> Result<(), SnapshotError> {
-        if let Some(seed) = index.object().header.data_seed {
-            self.access.ensure_seed(seed).await?;
+        if let Some(key) = index.object().header.data_key {
+            self.access.ensure_key(key).await?;
         }
         let opener = index.frames_opener(&self.access.keyring())?;
         self.segments.insert(id, OpenSegment { index, opener });

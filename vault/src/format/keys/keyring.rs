@@ -1,18 +1,18 @@
-//! The seeds that are open in this process, by id.
+//! The sealing keys that are open in this process, by id.
 //!
-//! An object is opened only with the seeds that it names; others are never tried.
+//! An object is opened only with the sealing keys that it names; others are never tried.
 
-use super::{DataSeed, IndexSeed, Seed};
-use crate::format::SeedId;
-use crate::proto::SeedKind;
+use super::{DataKey, IndexKey, SealingKey};
+use crate::format::SealingKeyId;
+use crate::proto::SealingKeyKind;
 use std::collections::BTreeMap;
 
-/// Open seeds. An agent that may write but not read has index seeds and the data seed of its own
-/// run.
+/// Open sealing keys. An agent that may write but not read has index keys and the data key of its
+/// own run.
 #[derive(Debug, Clone, Default)]
 pub struct Keyring {
-    data: BTreeMap<SeedId, DataSeed>,
-    index: BTreeMap<SeedId, IndexSeed>,
+    data: BTreeMap<SealingKeyId, DataKey>,
+    index: BTreeMap<SealingKeyId, IndexKey>,
 }
 
 impl Keyring {
@@ -21,50 +21,50 @@ impl Keyring {
         Keyring::default()
     }
 
-    /// Adds a seed. It replaces one with the same id and kind.
-    pub fn insert(&mut self, seed: Seed) {
-        let id = seed.id();
-        match seed.kind() {
-            SeedKind::Data => {
-                DataSeed::from_seed(seed).map(|seed| self.data.insert(id, seed));
+    /// Adds a sealing key. It replaces one with the same id and kind.
+    pub fn insert(&mut self, key: SealingKey) {
+        let id = key.id();
+        match key.kind() {
+            SealingKeyKind::Data => {
+                DataKey::from_key(key).map(|key| self.data.insert(id, key));
             }
-            SeedKind::Index => {
-                IndexSeed::from_seed(seed).map(|seed| self.index.insert(id, seed));
+            SealingKeyKind::Index => {
+                IndexKey::from_key(key).map(|key| self.index.insert(id, key));
             }
-            SeedKind::Unspecified => {}
+            SealingKeyKind::Unspecified => {}
         }
     }
 
-    /// The same without the data seeds.
+    /// The same without the data keys.
     pub(crate) fn index_only(self) -> Keyring {
         Keyring { data: BTreeMap::new(), ..self }
     }
 
-    /// Adds the seeds of another keyring.
+    /// Adds the sealing keys of another keyring.
     pub fn extend_from(&mut self, other: &Keyring) {
         self.data.extend(other.data.clone());
         self.index.extend(other.index.clone());
     }
 
-    /// Forgets the seeds that are not wanted.
-    pub fn retain(&mut self, is_wanted: impl Fn(&SeedId) -> bool) {
+    /// Forgets the sealing keys that are not wanted.
+    pub fn retain(&mut self, is_wanted: impl Fn(&SealingKeyId) -> bool) {
         self.data.retain(|id, _| is_wanted(id));
         self.index.retain(|id, _| is_wanted(id));
     }
 
-    /// The seed of this id, of either kind.
-    pub(crate) fn seed(&self, id: &SeedId) -> Option<Seed> {
-        let data = self.data(id).map(DataSeed::seed);
-        data.or_else(|| self.index(id).map(IndexSeed::seed)).cloned()
+    /// The sealing key of this id, of either kind.
+    pub(crate) fn sealing_key(&self, id: &SealingKeyId) -> Option<SealingKey> {
+        let data = self.data(id).map(DataKey::sealing_key);
+        data.or_else(|| self.index(id).map(IndexKey::sealing_key)).cloned()
     }
 
-    /// The data seed of this id.
-    pub fn data(&self, id: &SeedId) -> Option<&DataSeed> {
+    /// The data key of this id.
+    pub fn data(&self, id: &SealingKeyId) -> Option<&DataKey> {
         self.data.get(id)
     }
 
-    /// The index seed of this id.
-    pub fn index(&self, id: &SeedId) -> Option<&IndexSeed> {
+    /// The index key of this id.
+    pub fn index(&self, id: &SealingKeyId) -> Option<&IndexKey> {
         self.index.get(id)
     }
 }

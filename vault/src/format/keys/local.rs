@@ -6,7 +6,7 @@
 //!                                    "holdfast/1/wrap/" ‖ kind ‖ "/" ‖ name, 40)
 //!               = wrapping key 32 ‖ key check value 8
 //! key id        name ‖ ":" ‖ key check value in hex
-//! sealed seed   AES-256-GCM(wrapping key, random nonce 12, seed 32,
+//! sealed key    AES-256-GCM(wrapping key, random nonce 12, sealing key 32,
 //!                           associated data of the place) = 48 bytes
 //! ```
 //! The configured key itself encrypts nothing. The check value distinguishes a wrong key from a
@@ -53,12 +53,12 @@ impl LocalKey {
         LocalKey { cipher: Aes256Gcm::new((&*key).into()), check, key_id }
     }
 
-    /// Seals a seed's 32 bytes.
-    pub(crate) fn seal(&self, nonce: &[u8; 12], data: &[u8], seed: &[u8; 32]) -> Vec<u8> {
-        seal_in(&self.cipher, nonce, data, seed)
+    /// Encrypts a sealing key's 32 bytes.
+    pub(crate) fn seal(&self, nonce: &[u8; 12], data: &[u8], key: &[u8; 32]) -> Vec<u8> {
+        seal_in(&self.cipher, nonce, data, key)
     }
 
-    /// Opens a seed; `None`: it was not sealed with this key, nonce and data.
+    /// Opens a sealing key; `None`: it was not sealed with this key, nonce and data.
     pub(crate) fn open(
         &self,
         nonce: &[u8; 12],
@@ -69,12 +69,18 @@ impl LocalKey {
     }
 }
 
-/// Seals a seed under a wrapping key.
-pub(crate) fn seal_with(key: &[u8; 32], nonce: &[u8; 12], data: &[u8], seed: &[u8; 32]) -> Vec<u8> {
-    seal_in(&Aes256Gcm::new(key.into()), nonce, data, seed)
+/// Encrypts a sealing key under a wrapping key.
+pub(crate) fn seal_with(
+    key: &[u8; 32],
+    nonce: &[u8; 12],
+    data: &[u8],
+    sealing_key: &[u8; 32],
+) -> Vec<u8> {
+    seal_in(&Aes256Gcm::new(key.into()), nonce, data, sealing_key)
 }
 
-/// Opens a seed with a wrapping key; `None`: it was not sealed with this key, nonce and data.
+/// Opens a sealing key with a wrapping key; `None`: it was not sealed with this key, nonce and
+/// data.
 pub(crate) fn open_sealed(
     key: &[u8; 32],
     nonce: &[u8; 12],
@@ -84,8 +90,8 @@ pub(crate) fn open_sealed(
     open_in(&Aes256Gcm::new(key.into()), nonce, data, sealed)
 }
 
-fn seal_in(cipher: &Aes256Gcm, nonce: &[u8; 12], data: &[u8], seed: &[u8; 32]) -> Vec<u8> {
-    let mut sealed = seed.to_vec();
+fn seal_in(cipher: &Aes256Gcm, nonce: &[u8; 12], data: &[u8], key: &[u8; 32]) -> Vec<u8> {
+    let mut sealed = key.to_vec();
     let tag = cipher
         .encrypt_inout_detached(nonce.into(), data, InOutBuf::from(&mut sealed[..]))
         .expect("32 bytes are within the cipher's limit");
@@ -101,12 +107,12 @@ fn open_in(
 ) -> Option<Zeroizing<[u8; 32]>> {
     let sealed: &[u8; 32 + TAG_BYTES] = sealed.try_into().ok()?;
     let (body, tag) = sealed.split_last_chunk::<TAG_BYTES>()?;
-    let mut seed = Zeroizing::new([0; 32]);
-    seed.copy_from_slice(body);
+    let mut key = Zeroizing::new([0; 32]);
+    key.copy_from_slice(body);
     cipher
-        .decrypt_inout_detached(nonce.into(), data, InOutBuf::from(&mut seed[..]), tag.into())
+        .decrypt_inout_detached(nonce.into(), data, InOutBuf::from(&mut key[..]), tag.into())
         .ok()?;
-    Some(seed)
+    Some(key)
 }
 
 /// The key id of a local key.

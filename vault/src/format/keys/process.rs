@@ -1,4 +1,4 @@
-//! Protects the memory of a process that holds seeds.
+//! Protects the memory of a process that holds sealing keys.
 //!
 //! After [`forbid_core_dumps`], the kernel writes no core file of this process, and no other
 //! process of the same user can attach to it or read `/proc/<pid>/mem`. This does not cover swap:

@@ -1,10 +1,10 @@
-//! Providers: the keys that wrap and open seeds.
+//! Providers: the keys that wrap and open sealing keys.
 //!
 //! The first provider (and the first key in it) wraps. A wrap names provider kind, name and key id,
 //! and only that key is tried; otherwise an `identity` entry or an old key in the list would let
-//! the store substitute its own seeds. `identity` opens and wraps only in a vault that was created
-//! without sealing, and only with `sealing: none` in the local configuration. Errors contain key
-//! ids, never key material.
+//! the store substitute its own sealing keys. `identity` opens and wraps only in a vault that was
+//! created without sealing, and only with `sealing: none` in the local configuration. Errors
+//! contain key ids, never key material.
 
 use super::local::{CHECK_BYTES, LocalKey};
 use super::{
@@ -24,7 +24,7 @@ pub enum ProviderKind {
     AesCbc,
     /// A key of 32 bytes.
     Secretbox,
-    /// No key: the seed is stored unencrypted.
+    /// No key: the sealing key is stored unencrypted.
     Identity,
     /// A KMS v2 plugin.
     Kms,
@@ -93,7 +93,7 @@ impl fmt::Display for KeyName {
 /// Whether the local configuration allows an unsealed vault (`sealing: none`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Sealing {
-    /// Seeds must be sealed; `identity` never opens one.
+    /// Sealing keys must be encrypted; `identity` never opens one.
     #[default]
     Required,
     /// `sealing: none`: `identity` may be used if the vault was created without sealing.
@@ -179,7 +179,7 @@ impl Providers {
         self
     }
 
-    /// Sets the recovery key that every new seed is also wrapped for.
+    /// Sets the recovery key that every new sealing key is also wrapped for.
     #[must_use]
     pub fn with_recipient(mut self, recipient: Option<Recipient>) -> Providers {
         self.recipient = recipient.or(self.recipient);
@@ -202,8 +202,8 @@ impl Providers {
         self.sealing == Sealing::None && self.first().kind() == ProviderKind::Identity
     }
 
-    /// Checks that the first provider may wrap seeds of this vault. `unsealed`: the vault was
-    /// created without sealing.
+    /// Checks that the first provider may wrap sealing keys of this vault. `unsealed`: the vault
+    /// was created without sealing.
     pub fn check_wraps(&self, unsealed: bool) -> Result<(), WrapError> {
         let in_clear = self.first().kind() == ProviderKind::Identity;
         if in_clear && !self.consent(unsealed).allow_clear() {
@@ -221,7 +221,7 @@ impl Providers {
     }
 
     /// Whether this machine and the vault (`unsealed`: created without sealing) allow unencrypted
-    /// seeds.
+    /// sealing keys.
     pub(super) fn consent(&self, unsealed: bool) -> Consents {
         Consents { vault_unsealed: unsealed, sealing_none: self.sealing == Sealing::None }
     }

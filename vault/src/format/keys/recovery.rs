@@ -1,5 +1,5 @@
 //! The recovery key: a key pair whose secret half is kept on paper. The public half is enough to
-//! wrap seeds but cannot open them. So an agent can continue while its KMS is unreachable,
+//! wrap sealing keys but cannot open them. So an agent can continue while its KMS is unreachable,
 //! and the printed half opens a vault whose KMS is permanently lost.
 //!
 //! ```text
@@ -7,7 +7,7 @@
 //! wrapping key  HKDF-Expand-SHA256(HKDF-Extract-SHA256("holdfast/1/recovery", shared),
 //!                                  "holdfast/1/wrap/recovery/" ‖ ephemeral public ‖ public half,
 //!                                  32)
-//! sealed seed   ephemeral public 32 | AES-256-GCM(wrapping key, nonce 12, seed 32, associated data
+//! sealed key    ephemeral public 32 | AES-256-GCM(wrapping key, nonce 12, key 32, associated data
 //!               of the place) = 80 bytes
 //! check value   HKDF-Expand(HKDF-Extract(none, public half), "holdfast/1/recovery/id", 8)
 //! key id        check value in hex
@@ -27,14 +27,14 @@ use x25519_dalek::{PublicKey, SharedSecret, StaticSecret};
 use zeroize::Zeroizing;
 
 const PUBLIC_BYTES: usize = 32;
-/// Length of a sealed seed.
+/// Length of a sealed key.
 pub(crate) const SEALED_BYTES: usize = PUBLIC_BYTES + 48;
 
-/// The public half, which wraps seeds.
+/// The public half, which wraps sealing keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Recipient([u8; PUBLIC_BYTES]);
 
-/// Both halves, which open and wrap seeds.
+/// Both halves, which open and wrap sealing keys.
 #[derive(Clone)]
 pub struct RecoveryKey {
     secret: StaticSecret,
@@ -82,7 +82,7 @@ impl RecoveryKey {
         self.recipient
     }
 
-    /// Opens a seed; `None`: it was not sealed for this key with this nonce and data.
+    /// Opens a sealing key; `None`: it was not sealed for this key with this nonce and data.
     pub(crate) fn open(
         &self,
         nonce: &[u8; 12],
@@ -129,21 +129,21 @@ impl Recipient {
         key_id(&self.check())
     }
 
-    /// Seals a seed. `ephemeral`: 32 random bytes, used once. `None`: the public half is a weak
-    /// point of the curve and cannot protect a seed.
+    /// Encrypts a sealing key. `ephemeral`: 32 random bytes, used once. `None`: the public half is
+    /// a weak point of the curve and cannot protect it.
     pub(crate) fn seal(
         &self,
         ephemeral: &[u8; 32],
         nonce: &[u8; 12],
         data: &[u8],
-        seed: &[u8; 32],
+        key: &[u8; 32],
     ) -> Option<Vec<u8>> {
         let ephemeral = StaticSecret::from(*ephemeral);
         let public = PublicKey::from(&ephemeral).to_bytes();
         let shared = ephemeral.diffie_hellman(&PublicKey::from(self.0));
         let mut sealed = public.to_vec();
-        sealed.extend(seal_with(&*self.wrapping_key(&shared, &public)?, nonce, data, seed));
-        assert_eq!(sealed.len(), SEALED_BYTES, "a public half, a seed, a tag");
+        sealed.extend(seal_with(&*self.wrapping_key(&shared, &public)?, nonce, data, key));
+        assert_eq!(sealed.len(), SEALED_BYTES, "a public half, a sealing key, a tag");
         Some(sealed)
     }
 

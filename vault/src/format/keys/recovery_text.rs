@@ -24,7 +24,7 @@ const TEXT_LIMIT: usize = 1024;
 pub(super) enum Half {
     /// Opens wraps.
     Secret,
-    /// Wraps seeds.
+    /// Wraps sealing keys.
     Public,
 }
 

@@ -1,7 +1,7 @@
-//! Wraps seeds with the first provider and for the recovery key.
+//! Wraps sealing keys with the first provider and for the recovery key.
 //!
-//! See [`super::provider`] for the rules. Every wrap has a commitment to its seed and place, which
-//! is checked when the wrap is opened (`wrap/open.rs`).
+//! See [`super::provider`] for the rules. Every wrap has a commitment to its sealing key and place,
+//! which is checked when the wrap is opened (`wrap/open.rs`).
 
 mod error;
 mod open;
@@ -9,7 +9,7 @@ mod open;
 use super::place::WrapPlace;
 use super::provider::Backend;
 use super::service::check_response;
-use super::{ProviderKind, Providers, Recipient, Seed, ServiceError, WrapOwner};
+use super::{ProviderKind, Providers, Recipient, SealingKey, ServiceError, WrapOwner};
 use crate::format::seal::sha256;
 use crate::format::{Entropy, FORMAT, WrapId, encode_wrap};
 use crate::proto::{Wrap, WrapRef};
@@ -17,7 +17,7 @@ use bytes::Bytes;
 use error::name_of;
 pub use error::{WrapError, WrapName};
 use holdfast_policies::providers::{Key, is_current};
-pub use open::OpenedSeed;
+pub use open::OpenedKey;
 use zeroize::Zeroizing;
 
 /// Longest provider or key name in bytes.
@@ -48,7 +48,7 @@ impl NewWrap {
     }
 }
 
-/// A seed's wrap, ready to be stored.
+/// A sealing key's wrap, ready to be stored.
 #[derive(Debug, Clone)]
 pub struct SealedWrap {
     /// Its id.
@@ -62,11 +62,11 @@ pub struct SealedWrap {
 }
 
 impl Providers {
-    /// Wraps a seed with the first provider. `unsealed`: whether the vault was created without
-    /// sealing.
+    /// Wraps a sealing key with the first provider. `unsealed`: whether the vault was created
+    /// without sealing.
     pub async fn wrap(
         &self,
-        seed: &Seed,
+        sealing_key: &SealingKey,
         owner: WrapOwner,
         unsealed: bool,
         now_ms: i64,
@@ -74,25 +74,25 @@ impl Providers {
     ) -> Result<SealedWrap, WrapError> {
         let provider = self.first();
         let NewWrap { id, nonce, .. } = new;
-        let place = place_of(id, seed, owner, now_ms, (provider.kind(), &provider.name));
-        let mut wrap = wrap_without_key(&place, seed);
+        let place = place_of(id, sealing_key, owner, now_ms, (provider.kind(), &provider.name));
+        let mut wrap = wrap_without_key(&place, sealing_key);
         match &provider.backend {
             Backend::Identity if self.consent(unsealed).allow_clear() => {
-                wrap.sealed_seed = Bytes::copy_from_slice(seed.secret());
+                wrap.sealed_key = Bytes::copy_from_slice(sealing_key.secret());
             }
             Backend::Identity => return Err(WrapError::IdentityInSealedVault),
             Backend::Recovery(key) => {
-                return self.wrap_for(key.recipient(), seed, owner, now_ms, new);
+                return self.wrap_for(key.recipient(), sealing_key, owner, now_ms, new);
             }
             Backend::Local(_, key) => {
                 let data = place.associated_data(&key.key_id);
                 wrap.key_id = key.key_id.clone();
                 wrap.key_check = Bytes::copy_from_slice(&key.check);
                 wrap.nonce = Bytes::copy_from_slice(&nonce);
-                wrap.sealed_seed = key.seal(&nonce, &data, seed.secret()).into();
+                wrap.sealed_key = key.seal(&nonce, &data, sealing_key.secret()).into();
             }
             Backend::Kms(service) => {
-                let plain = Zeroizing::new([&seed.secret()[..], &wrap.commitment].concat());
+                let plain = Zeroizing::new([&sealing_key.secret()[..], &wrap.commitment].concat());
                 let answer = service.encrypt(&id.to_string(), &plain).await;
                 let answer = answer.and_then(|answer| check_response(&answer).map(|()| answer));
                 let answer = answer.map_err(|source| WrapError::Service {
@@ -101,7 +101,7 @@ impl Providers {
                     source,
                 })?;
                 wrap.key_id = answer.key_id;
-                wrap.sealed_seed = answer.ciphertext.into();
+                wrap.sealed_key = answer.ciphertext.into();
                 wrap.annotations = answer
                     .annotations
                     .into_iter()
@@ -112,30 +112,30 @@ impl Providers {
         Ok(sealed(id, wrap))
     }
 
-    /// Wraps a seed for the recovery key; `new` comes from [`NewWrap::for_recovery`].
+    /// Wraps a sealing key for the recovery key; `new` comes from [`NewWrap::for_recovery`].
     pub(crate) fn wrap_for(
         &self,
         recipient: Recipient,
-        seed: &Seed,
+        key: &SealingKey,
         owner: WrapOwner,
         now_ms: i64,
         new: NewWrap,
     ) -> Result<SealedWrap, WrapError> {
         let NewWrap { id, nonce, ephemeral } = new;
         let ephemeral = ephemeral.expect("recovery wraps use NewWrap::for_recovery");
-        let place = place_of(id, seed, owner, now_ms, (ProviderKind::Recovery, ""));
+        let place = place_of(id, key, owner, now_ms, (ProviderKind::Recovery, ""));
         let key_id = recipient.key_id();
         let data = place.associated_data(&key_id);
-        let sealed_seed = recipient.seal(&ephemeral, &nonce, &data, seed.secret());
-        let Some(sealed_seed) = sealed_seed else {
+        let sealed_key = recipient.seal(&ephemeral, &nonce, &data, key.secret());
+        let Some(sealed_key) = sealed_key else {
             return Err(WrapError::WeakRecipient { key_id });
         };
         let wrap = Wrap {
             key_check: Bytes::copy_from_slice(&recipient.check()),
             nonce: Bytes::copy_from_slice(&nonce),
-            sealed_seed: sealed_seed.into(),
+            sealed_key: sealed_key.into(),
             key_id,
-            ..wrap_without_key(&place, seed)
+            ..wrap_without_key(&place, key)
         };
         Ok(sealed(id, wrap))
     }
@@ -155,28 +155,28 @@ impl Providers {
 
 fn place_of<'p>(
     wrap: WrapId,
-    seed: &Seed,
+    sealing_key: &SealingKey,
     owner: WrapOwner,
     created_ms: i64,
     provider: (ProviderKind, &'p str),
 ) -> WrapPlace<'p> {
-    let (seed, seed_kind) = (seed.id(), seed.kind());
-    WrapPlace { owner, wrap, seed, seed_kind, created_ms, provider }
+    let (sealing_key, key_kind) = (sealing_key.id(), sealing_key.kind());
+    WrapPlace { owner, wrap, sealing_key, key_kind, created_ms, provider }
 }
 
 /// A wrap without the fields that depend on its key.
-fn wrap_without_key(place: &WrapPlace<'_>, seed: &Seed) -> Wrap {
+fn wrap_without_key(place: &WrapPlace<'_>, key: &SealingKey) -> Wrap {
     Wrap {
         format: u32::from(FORMAT),
         wrap_id: place.wrap.to_bytes(),
         vault_id: place.owner.vault.to_bytes(),
         cluster_id: place.owner.cluster.to_bytes(),
-        seed_id: place.seed.to_bytes(),
-        seed_kind: place.seed_kind as i32,
+        sealing_key_id: place.sealing_key.to_bytes(),
+        key_kind: place.key_kind as i32,
         provider_kind: place.provider.0.as_str().to_owned(),
         provider_name: place.provider.1.to_owned(),
         created_ms: place.created_ms,
-        commitment: Bytes::copy_from_slice(&place.commitment(seed)),
+        commitment: Bytes::copy_from_slice(&place.commitment(key)),
         ..Wrap::default()
     }
 }

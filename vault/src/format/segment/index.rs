@@ -105,7 +105,7 @@ impl SegmentIndex {
         &self.object
     }
 
-    /// Opens the frames; needs the data seed.
+    /// Opens the frames; needs the data key.
     pub fn frames_opener(&self, keyring: &Keyring) -> Result<FrameOpener, FormatError> {
         self.object.frames_opener(keyring)
     }

@@ -37,8 +37,8 @@ fn a_flipped_byte_gives_an_error_that_names_the_part() {
                     panic!("{:?} byte {at}: {error}", stored.kind);
                 };
                 assert_eq!(object.kind, stored.kind, "byte {at}: {error}");
-                // If the seed id is damaged and no reference has the original one, no part can be
-                // opened. Commits are always read by number, segments always by reference.
+                // If the sealing key id is damaged and no reference has the original one, no part
+                // can be opened. Commits are always read by number, segments always by reference.
                 let commit = stored.kind == ObjectKind::Commit;
                 let known = (by_reference && !commit) || stored.segment.is_some();
                 let blind = !known && (96..112).contains(&at);

@@ -1,6 +1,6 @@
-//! A cluster with fixed seeds, and one small object of each kind.
+//! A cluster with fixed sealing keys, and one small object of each kind.
 
-use crate::format::keys::{DataSeed, IndexSeed, Keyring};
+use crate::format::keys::{DataKey, IndexKey, Keyring};
 use crate::format::*;
 use crate::proto::segment_ref::Class;
 use crate::proto::*;
@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 pub(super) struct Fixture {
     pub(super) vault: VaultId,
     pub(super) cluster: ClusterId,
-    pub(super) data: DataSeed,
-    pub(super) index: IndexSeed,
+    pub(super) data: DataKey,
+    pub(super) index: IndexKey,
     pub(super) tag_key: TagKey,
     pub(super) keyring: Keyring,
     pub(super) entropy: SeededEntropy,
@@ -46,11 +46,11 @@ pub(super) struct Stored {
 impl Fixture {
     pub(super) fn new() -> Fixture {
         let mut entropy = SeededEntropy::new(20_26);
-        let data = DataSeed::random(&mut entropy);
-        let index = IndexSeed::random(&mut entropy);
+        let data = DataKey::random(&mut entropy);
+        let index = IndexKey::random(&mut entropy);
         let mut keyring = Keyring::new();
-        keyring.insert(data.seed().clone());
-        keyring.insert(index.seed().clone());
+        keyring.insert(data.sealing_key().clone());
+        keyring.insert(index.sealing_key().clone());
         Fixture {
             vault: VaultId::random(&mut entropy),
             cluster: ClusterId::random(&mut entropy),

@@ -3,11 +3,11 @@
 
 use super::fixture::Fixture;
 use crate::format::frame::put_table;
-use crate::format::keys::{Keyring, Seed};
+use crate::format::keys::{Keyring, SealingKey};
 use crate::format::seal::{KeyClass, ObjectKey, Place, TAG_BYTES, sha256};
 use crate::format::varint::put_varint;
 use crate::format::*;
-use crate::proto::{ObjectKind, SeedKind, Signature};
+use crate::proto::{ObjectKind, SealingKeyKind, Signature};
 use zeroize::Zeroizing;
 
 /// Assembles an object from any parts. This needs only the index key, not the data key.
@@ -79,8 +79,8 @@ fn parts(bytes: &[u8], opened: &OpenedObject) -> Vec<(FrameEntry, Vec<u8>)> {
 fn keys(fixture: &Fixture, header: &[u8]) -> (ObjectKey, ObjectKey) {
     let header = header[..HEADER_BYTES].try_into().unwrap();
     (
-        ObjectKey::derive(fixture.data.seed(), KeyClass::Data, header),
-        ObjectKey::derive(fixture.index.seed(), KeyClass::Index, header),
+        ObjectKey::derive(fixture.data.sealing_key(), KeyClass::Data, header),
+        ObjectKey::derive(fixture.index.sealing_key(), KeyClass::Index, header),
     )
 }
 
@@ -164,33 +164,42 @@ fn frames_and_headers_of_another_object_do_not_open() {
             reference: None,
         };
         let error = open_object(&bytes, &expected, &fixture.keyring).unwrap_err();
-        assert!(matches!(error, FormatError::WrongSeed { .. }), "{field:?}: {error}");
+        assert!(matches!(error, FormatError::WrongSealingKey { .. }), "{field:?}: {error}");
     }
 }
 
 #[test]
-fn a_wrong_or_missing_seed_is_not_reported_as_damage() {
+fn a_wrong_or_missing_sealing_key_is_not_reported_as_damage() {
     let mut fixture = Fixture::new();
     let (bytes, opened) = three_frames(&mut fixture);
     let expected = fixture.expected(ObjectKind::Spill, None);
-    let other = |kind, id| Seed::from_secret(id, kind, &Zeroizing::new([3; 32]));
+    let other = |kind, id| SealingKey::from_secret(id, kind, &Zeroizing::new([3; 32]));
 
     let mut keyring = fixture.keyring.clone();
-    keyring.insert(other(SeedKind::Index, fixture.index.id()));
+    keyring.insert(other(SealingKeyKind::Index, fixture.index.id()));
     let error = open_object(&bytes, &expected, &keyring).unwrap_err();
-    assert!(matches!(error, FormatError::WrongSeed { kind: SeedKind::Index, .. }), "{error}");
+    assert!(
+        matches!(error, FormatError::WrongSealingKey { kind: SealingKeyKind::Index, .. }),
+        "{error}"
+    );
     keyring = fixture.keyring.clone();
-    keyring.insert(other(SeedKind::Data, fixture.data.id()));
+    keyring.insert(other(SealingKeyKind::Data, fixture.data.id()));
     let error =
         open_object(&bytes, &expected, &keyring).unwrap().frames_opener(&keyring).unwrap_err();
-    assert!(matches!(error, FormatError::WrongSeed { kind: SeedKind::Data, .. }), "{error}");
+    assert!(
+        matches!(error, FormatError::WrongSealingKey { kind: SealingKeyKind::Data, .. }),
+        "{error}"
+    );
 
     let error = open_object(&bytes, &expected, &Keyring::new()).unwrap_err();
     assert!(error.to_string().contains(&fixture.index.id().to_string()), "{error}");
     let mut blind = Keyring::new();
-    blind.insert(fixture.index.seed().clone());
+    blind.insert(fixture.index.sealing_key().clone());
     let error = open_object(&bytes, &expected, &blind).unwrap().frames_opener(&blind).unwrap_err();
-    assert!(matches!(error, FormatError::MissingSeed { kind: SeedKind::Data, .. }), "{error}");
+    assert!(
+        matches!(error, FormatError::MissingSealingKey { kind: SealingKeyKind::Data, .. }),
+        "{error}"
+    );
     assert!(error.to_string().contains(&fixture.data.id().to_string()), "{error}");
     assert_eq!(opened.frames.len(), 3);
 }

@@ -5,7 +5,7 @@ use crate::chain::ChainError;
 use crate::chain::access::{AccessError, WRAP_LIMIT, sha256};
 use crate::format::{MAX_COMMIT_BYTES, ROOT_NAME, decode_root};
 use crate::open::root::ROOT_LIMIT;
-use crate::proto::{Seed, SeedKind, WrapRef};
+use crate::proto::{SealingKey, SealingKeyKind, WrapRef};
 use crate::store::StoreError;
 
 impl Checker<'_> {
@@ -28,20 +28,20 @@ impl Checker<'_> {
 
     /// Wraps are few and everything depends on them, so their bytes are read at every level.
     pub(super) async fn wraps(&mut self) -> Result<(), ChainError> {
-        for seed in self.vault.head().seeds.clone() {
+        for key in self.vault.head().sealing_keys.clone() {
             let (mut sound, mut needing) = (false, self.all());
-            if seed.kind() == SeedKind::Data {
+            if key.kind() == SealingKeyKind::Data {
                 let objects = self.vault.chain().state().objects().values();
                 let sealed: Vec<_> =
-                    objects.filter(|one| one.object.data_seed_id == seed.seed_id).collect();
+                    objects.filter(|one| one.object.data_key_id == key.id).collect();
                 needing.retain(|number| sealed.iter().any(|one| one.is_needed_by(*number)));
             }
-            for wrap in &seed.wraps {
-                sound |= self.wrap(&seed, wrap, &needing).await?;
+            for wrap in &key.wraps {
+                sound |= self.wrap(&key, wrap, &needing).await?;
             }
             let access = self.vault.access().clone();
-            if !sound && access.is_seed_lost(&seed).await {
-                self.lost_seeds.insert(seed.seed_id.clone());
+            if !sound && access.is_key_lost(&key).await {
+                self.lost_sealing_keys.insert(key.id.clone());
             }
         }
         Ok(())
@@ -51,13 +51,13 @@ impl Checker<'_> {
     /// other affects no snapshot.
     async fn wrap(
         &mut self,
-        seed: &Seed,
+        key: &SealingKey,
         wrap: &WrapRef,
         needing: &[u64],
     ) -> Result<bool, ChainError> {
         let mut bad = Vec::new();
         let mut sound = None;
-        for (name, copy) in self.vault.access().wrap_names(seed, wrap).into_iter().zip(1..) {
+        for (name, copy) in self.vault.access().wrap_names(key, wrap).into_iter().zip(1..) {
             self.report.objects += 1;
             match self.vault.store().get(&name, WRAP_LIMIT).await {
                 Ok(bytes) => {

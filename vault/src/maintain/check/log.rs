@@ -27,9 +27,9 @@ impl Checker<'_> {
                 self.find_unavailable(listed.collect(), &[]).await?;
             }
         }
-        // Without its seeds, the log's objects were reported above.
+        // Without its sealing keys, the log's objects were reported above.
         let ends = log.lost_ends(self.vault.chain()).await;
-        for (place, fault) in ends.or_else(|error| self.without_seeds(error))? {
+        for (place, fault) in ends.or_else(|error| self.without_sealing_keys(error))? {
             self.add_log_finding(place, &fault);
         }
         let (latest, head) = (self.vault.chain().catalogue().latest(), self.vault.head());
@@ -64,7 +64,7 @@ impl Checker<'_> {
                 Err(ChainError::Store(error)) if error.is_lost_or_unavailable() => error.fault(),
                 Err(error)
                     if error.is_lost_or_unavailable()
-                        || self.lost_seeds.contains(&run.listed.data_seed_id) =>
+                        || self.lost_sealing_keys.contains(&run.listed.data_key_id) =>
                 {
                     Some(error.to_string())
                 }
@@ -89,8 +89,8 @@ impl Checker<'_> {
         Ok(object)
     }
 
-    fn without_seeds<T: Default>(&self, error: ChainError) -> Result<T, ChainError> {
-        if self.lost_seeds.is_empty() { Err(error) } else { Ok(T::default()) }
+    fn without_sealing_keys<T: Default>(&self, error: ChainError) -> Result<T, ChainError> {
+        if self.lost_sealing_keys.is_empty() { Err(error) } else { Ok(T::default()) }
     }
 
     fn add_log_finding(&mut self, (epoch, number): (u64, u64), fault: &str) {

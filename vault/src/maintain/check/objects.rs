@@ -1,7 +1,7 @@
 //! Checks the objects that the chain lists, at the requested level.
 //!
 //! Bodies come first, because they describe how to open segments and spilled buckets. An object
-//! whose seed is lost is reported without asking a provider for its key.
+//! whose sealing key is lost is reported without asking a provider for it.
 
 use super::body::BodyEntry;
 use super::stream::{PieceReader, is_large};
@@ -69,8 +69,8 @@ impl Checker<'_> {
     ) -> Result<(), ChainError> {
         let access = self.vault.access().clone();
         let name = access.names().object(object.kind(), id);
-        if self.lost_seeds.contains(&object.data_seed_id)
-            || self.lost_seeds.contains(&object.index_seed_id)
+        if self.lost_sealing_keys.contains(&object.data_key_id)
+            || self.lost_sealing_keys.contains(&object.index_key_id)
         {
             let detail =
                 "all wrapped keys of one of its data keys are lost: it cannot be opened".to_owned();
@@ -97,8 +97,8 @@ impl Checker<'_> {
             return Ok(());
         }
         let opened = match self.level {
-            Level::L2 => access.ensure_seeds(object).await,
-            _ => access.ensure_index_seed(object).await,
+            Level::L2 => access.ensure_keys(object).await,
+            _ => access.ensure_index_key(object).await,
         };
         match opened {
             Err(error @ AccessError::WrapsGone { .. }) => {

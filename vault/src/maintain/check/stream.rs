@@ -1,8 +1,8 @@
 //! Reads a segment or a spilled bucket for a check, piece by piece.
 //!
 //! Besides its index section, at most `RUN_BYTES` or one frame of an object are in memory. Any
-//! damage becomes a format error that names the part, even if the damaged header asks for a seed
-//! that does not exist.
+//! damage becomes a format error that names the part, even if the damaged header asks for a sealing
+//! key that does not exist.
 
 use crate::chain::ChainError;
 use crate::chain::access::{Access, AccessError};
@@ -57,7 +57,8 @@ impl PieceReader<'_> {
             Ok(()) => Ok(Ok(())),
             Err(ReadError::Store(error)) => Err(error.into()),
             Err(ReadError::Format(error)) if error.is_damage() => Ok(Err(error)),
-            // A damaged header may name another seed: the digest of the whole object decides.
+            // A damaged header may name another sealing key: the digest of the whole object
+            // decides.
             Err(ReadError::Format(error)) => {
                 if self.is_sound().await? {
                     return Err(AccessError::from(error).into());

@@ -9,7 +9,7 @@ use crate::chain::inventory::{Item, commits, list_outside_log, objects};
 use crate::chain::{Chain, newest_listed};
 use crate::data::log::Log;
 use crate::data::vault::Vault;
-use crate::format::SeedId;
+use crate::format::SealingKeyId;
 use crate::open::init::{VaultError, VaultOptions, make_access};
 use crate::store::Store;
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,14 +52,14 @@ impl Vault {
         Ok(names.filter(|name| !unavailable.contains(name)).collect())
     }
 
-    /// Opens the vault in `store` with this replica's seeds in place of those that no wrap there
-    /// opens. They stay in memory, because an old replica must not bring back a retired key.
+    /// Opens the vault in `store` with this replica's sealing keys in place of those that no wrap
+    /// there opens. They stay in memory, because an old replica must not bring back a retired key.
     /// `None`: the store has no commit of this cluster.
     ///
     /// # Errors
-    /// A store fails, or the vault does not open with these seeds either.
+    /// A store fails, or the vault does not open with these sealing keys either.
     #[crate::boxed(?Send)]
-    pub async fn lend_seeds(
+    pub async fn lend_keys(
         &self,
         store: Store,
         options: VaultOptions,
@@ -69,9 +69,9 @@ impl Vault {
         if newest_listed(&store, cluster).await?.is_none() {
             return Ok(None);
         }
-        let in_use = self.head().seeds.iter().filter(|seed| !seed.wraps.is_empty());
-        for id in Vec::from_iter(in_use.flat_map(|seed| SeedId::from_bytes(&seed.seed_id))) {
-            if let Err(error) = own.ensure_seed(id).await {
+        let in_use = self.head().sealing_keys.iter().filter(|key| !key.wraps.is_empty());
+        for id in Vec::from_iter(in_use.flat_map(|key| SealingKeyId::from_bytes(&key.id))) {
+            if let Err(error) = own.ensure_key(id).await {
                 tracing::warn!(%error, "Cannot open a data key of the replica.");
             }
         }

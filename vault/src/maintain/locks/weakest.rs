@@ -58,8 +58,8 @@ impl Chain {
                 names.push(access.names().object(stored.object.kind(), *id));
             }
         }
-        for seed in &head.seeds {
-            names.extend(seed.wraps.iter().map(|wrap| access.wrap_names(seed, wrap)[0].clone()));
+        for key in &head.sealing_keys {
+            names.extend(key.wraps.iter().map(|wrap| access.wrap_names(key, wrap)[0].clone()));
         }
         let first = head.ledger.as_ref().map_or(1, |ledger| ledger.number);
         let last = head.log_epochs().last().map_or(0, |epoch| epoch.since_number).max(newest);

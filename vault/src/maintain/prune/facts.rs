@@ -1,8 +1,8 @@
 //! The facts about a chain that the retention and prune rules need, and the decision which
 //! snapshots are kept.
 //!
-//! A snapshot with a hold counts as pinned. Seeds are left out, because another rule retires and
-//! drops them.
+//! A snapshot with a hold counts as pinned. Sealing keys are left out, because another rule retires
+//! and drops them.
 
 use super::PruneOptions;
 use super::expiry::{first_needed, last_base};
@@ -27,8 +27,8 @@ pub(super) struct Facts {
 
 impl Facts {
     pub(super) fn of(chain: &Chain) -> Facts {
-        let seeds = |object: &ObjectRef| {
-            let ids = [&object.data_seed_id, &object.index_seed_id];
+        let sealing_keys = |object: &ObjectRef| {
+            let ids = [&object.data_key_id, &object.index_key_id];
             ids.into_iter().filter_map(|id| id[..].try_into().ok()).collect()
         };
         let objects = chain.state().objects().iter().filter_map(|(id, stored)| {
@@ -40,7 +40,7 @@ impl Facts {
                 removed: stored.removed,
                 condemned_ms: stored.condemned.map(|condemned| condemned.time_ms),
                 locked_until_ms: None,
-                seeds: seeds(&stored.object),
+                sealing_keys: sealing_keys(&stored.object),
             })
         });
         let hold =
@@ -59,8 +59,8 @@ impl Facts {
             kept,
             holds: &self.holds,
             objects: &self.objects,
-            // Seeds are retired and dropped by their own rule, in two commits.
-            seeds: &[],
+            // Sealing keys are retired and dropped by their own rule, in two commits.
+            sealing_keys: &[],
             commits,
             floor: head.floor,
             ledger: head.ledger.as_ref().map(|ledger| ledger.number),

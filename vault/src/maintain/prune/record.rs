@@ -2,7 +2,8 @@
 //! it.
 //!
 //! All of it is decided from the head that the commit follows. The newest snapshot is never
-//! forgotten. One commit retires a seed, and a later one drops it when its wraps are deleted.
+//! forgotten. One commit retires a sealing key, and a later one drops it when its wraps are
+//! deleted.
 
 use super::PruneOptions;
 use super::expiry::Expiry;
@@ -13,10 +14,10 @@ use crate::data::files::release_replaced;
 use crate::data::log::Place;
 use crate::format::ObjectId;
 use crate::proto::action::Kind;
-use crate::proto::{self, SeedKind};
+use crate::proto::{self, SealingKeyKind};
 use bytes::Bytes;
 use holdfast_policies::clocks::Clocks;
-use holdfast_policies::prune::{CommitFact, KEPT_SEEDS_MS, plan};
+use holdfast_policies::prune::{CommitFact, KEPT_KEYS_MS, plan};
 use std::collections::BTreeSet;
 
 type Done<'a> = (&'a BTreeSet<ObjectId>, &'a BTreeSet<Bytes>, &'a [CommitFact]);
@@ -71,7 +72,7 @@ pub(super) fn record(
     {
         add_action(&mut draft, Kind::Files, 0, "left replaced files to the snapshots");
     }
-    seeds(&mut draft, chain, wraps, clocks.now_ms());
+    sealing_keys(&mut draft, chain, wraps, clocks.now_ms());
     let live = |snapshot: u64| kept.contains(&snapshot);
     let head = chain.head();
     if head.pins.iter().any(|pin| !live(pin.snapshot)) {
@@ -109,26 +110,26 @@ fn add_action(draft: &mut Draft, kind: Kind, snapshot: u64, reason: &str) {
     draft.actions.push(proto::Action { kind: kind.into(), snapshot, reason: reason.to_owned() });
 }
 
-/// Retires data seeds that no object names, and drops them when their wraps are deleted.
-fn seeds(draft: &mut Draft, chain: &Chain, gone: &BTreeSet<Bytes>, now_ms: i64) {
-    let named = chain.state().data_seeds();
-    for seed in &chain.head().seeds {
-        let mut changed = seed.clone();
+/// Retires data keys that no object names, and drops them when their wraps are deleted.
+fn sealing_keys(draft: &mut Draft, chain: &Chain, gone: &BTreeSet<Bytes>, now_ms: i64) {
+    let named = chain.state().data_keys();
+    for key in &chain.head().sealing_keys {
+        let mut changed = key.clone();
         changed.condemned_wraps.retain(|wrap| !gone.contains(&wrap.wrap_id));
-        let old = now_ms.saturating_sub(seed.created_ms) >= KEPT_SEEDS_MS;
-        let unnamed = seed.kind() == SeedKind::Data && !named.contains(&seed.seed_id);
-        if unnamed && old && !seed.wraps.is_empty() {
+        let old = now_ms.saturating_sub(key.created_ms) >= KEPT_KEYS_MS;
+        let unnamed = key.kind() == SealingKeyKind::Data && !named.contains(&key.id);
+        if unnamed && old && !key.wraps.is_empty() {
             for mut wrap in std::mem::take(&mut changed.wraps) {
                 wrap.condemned_ms = now_ms;
                 changed.condemned_wraps.push(wrap);
             }
         }
         if changed.wraps.is_empty() && changed.condemned_wraps.is_empty() {
-            draft.dropped_seeds.push(seed.seed_id.clone());
-            add_action(draft, Kind::Seed, 0, "dropped a seed that no object uses");
-        } else if changed != *seed {
-            draft.seeds.push(changed);
-            add_action(draft, Kind::Seed, 0, "retired or removed wraps of a seed");
+            draft.dropped_keys.push(key.id.clone());
+            add_action(draft, Kind::SealingKey, 0, "dropped a seed that no object uses");
+        } else if changed != *key {
+            draft.sealing_keys.push(changed);
+            add_action(draft, Kind::SealingKey, 0, "retired or removed wraps of a seed");
         }
     }
 }

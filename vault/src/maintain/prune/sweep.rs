@@ -17,7 +17,7 @@ use crate::data::log::{ORIGINALS_KEPT_MS, unneeded_bundles};
 use crate::data::vault::Vault;
 use crate::format::ObjectId;
 use crate::proto::action::Kind;
-use crate::proto::{self, ObjectKind, SeedKind};
+use crate::proto::{self, ObjectKind, SealingKeyKind};
 use crate::store::{Deletions, ObjectInfo, StoreError};
 use bytes::Bytes;
 use holdfast_policies::duration;
@@ -171,8 +171,8 @@ impl Sweeper {
         Ok(())
     }
 
-    /// Deletes wraps that were condemned longer ago than the grace. Either the seed has other wraps
-    /// that open it, or no object uses the seed and no writer can.
+    /// Deletes wraps that were condemned longer ago than the grace. Either the sealing key has
+    /// other wraps that open it, or no object uses it and no writer can.
     pub(super) async fn wraps(
         &mut self,
         vault: &Vault,
@@ -180,20 +180,20 @@ impl Sweeper {
         now_ms: i64,
     ) -> Result<(), ChainError> {
         let grace_ms = duration::millis(options.grace.length());
-        let named = vault.chain().state().data_seeds();
-        for seed in vault.head().seeds.clone() {
-            let needed = named.contains(&seed.seed_id) || seed.kind() != SeedKind::Data;
-            if needed && seed.wraps.is_empty() {
+        let named = vault.chain().state().data_keys();
+        for key in vault.head().sealing_keys.clone() {
+            let needed = named.contains(&key.id) || key.kind() != SealingKeyKind::Data;
+            if needed && key.wraps.is_empty() {
                 continue;
             }
-            for wrap in &seed.condemned_wraps {
+            for wrap in &key.condemned_wraps {
                 if now_ms.saturating_sub(wrap.condemned_ms).max(0) < grace_ms
-                    || vault.access().needs_condemned(&seed).await
+                    || vault.access().needs_condemned(&key).await
                 {
                     continue;
                 }
                 let mut are_gone = true;
-                for name in vault.access().wrap_names(&seed, wrap) {
+                for name in vault.access().wrap_names(&key, wrap) {
                     are_gone &= self.delete(vault, &name, 0).await?;
                 }
                 self.wrap_ids.extend(are_gone.then(|| wrap.wrap_id.clone()));
@@ -277,11 +277,11 @@ impl Vault {
 /// Whether the chain names no such object or wrap. It names no probe and no added status.
 pub(crate) fn unnamed(chain: &Chain) -> impl Fn(&ObjectInfo) -> bool + use<'_> {
     let access = chain.access();
-    let all = |seed: &proto::Seed| {
-        let wraps = seed.wraps.iter().chain(&seed.condemned_wraps);
-        wraps.flat_map(|wrap| access.wrap_names(seed, wrap)).collect::<Vec<_>>()
+    let all = |key: &proto::SealingKey| {
+        let wraps = key.wraps.iter().chain(&key.condemned_wraps);
+        wraps.flat_map(|wrap| access.wrap_names(key, wrap)).collect::<Vec<_>>()
     };
-    let wraps: BTreeSet<String> = chain.head().seeds.iter().flat_map(all).collect();
+    let wraps: BTreeSet<String> = chain.head().sealing_keys.iter().flat_map(all).collect();
     let folders = [format!("{}/probe/", access.names().folder()), access.names().statuses()];
     move |item| match access.names().parse_object(&item.name) {
         Some((_, id)) => !chain.state().objects().contains_key(&id),

@@ -140,7 +140,7 @@ fn readable_packs<'p>(chain: &'p Chain, log: &'p Log) -> ContiguousPacks<'p> {
     let readable = log
         .packs()
         .iter()
-        .filter(|pack| !lost.contains_key(&pack.name) && log.has_seed(pack.range.epoch));
+        .filter(|pack| !lost.contains_key(&pack.name) && log.has_data_key(pack.range.epoch));
     let readable = Vec::from_iter(readable.map(|pack| (pack.id, &pack.range)));
     ContiguousPacks::new(chain.head().log_epochs(), &readable)
 }

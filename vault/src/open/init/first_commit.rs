@@ -1,10 +1,10 @@
-//! The first commit of a cluster's chain: its index seed, tag key and timeline.
+//! The first commit of a cluster's chain: its index key, tag key and timeline.
 
 use super::{VaultError, create_or_read};
 use crate::chain::Chain;
 use crate::chain::access::Access;
 use crate::data::vault::Vault;
-use crate::format::keys::IndexSeed;
+use crate::format::keys::IndexKey;
 use crate::format::{ClusterId, StoreId, TagKey, TimelineId};
 use crate::proto::action::Kind;
 use crate::proto::{Action, Commit, StoreRef, Timeline, VaultIdentity};
@@ -22,16 +22,16 @@ pub(crate) async fn begin_chain(
     Ok(Vault::from_chain(Chain::load(Arc::new(access)).await?, root))
 }
 
-/// Creates the index seed and the first commit.
+/// Creates the index key and the first commit.
 async fn first_commit(
     access: &Access,
     root: &VaultIdentity,
     fallback_of: Option<ClusterId>,
     (name, packs_log): (&str, bool),
 ) -> Result<(), VaultError> {
-    let index = IndexSeed::random(&mut **access.entropy());
-    let seed = access.store_seed(index.seed()).await?;
-    access.add_seed(index.seed().clone());
+    let index = IndexKey::random(&mut **access.entropy());
+    let key = access.store_key(index.sealing_key()).await?;
+    access.add_key(index.sealing_key().clone());
     let attempt = access.random_object_id();
     let (tag_key, timeline, store) = {
         let mut entropy = access.entropy();
@@ -55,7 +55,7 @@ async fn first_commit(
         time_ms: access.clock().now_ms(),
         floor: 1,
         actions: vec![init],
-        seeds: vec![seed],
+        sealing_keys: vec![key],
         stores: vec![StoreRef {
             store_id: store.to_bytes(),
             name: "authority".to_owned(),
@@ -70,7 +70,8 @@ async fn first_commit(
     let bytes = access.seal_commit(&commit)?;
     let name = access.names().commit(0, 1);
     if create_or_read(access.store(), &name, bytes.clone()).await? != bytes {
-        // Another run of `init` has won. No commit names this run's seed, so it does not count.
+        // Another run of `init` has won. No commit names this run's index key, so it does not
+        // count.
         return Err(VaultError::Exists { address: access.store().address().to_owned() });
     }
     Ok(())

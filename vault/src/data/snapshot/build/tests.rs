@@ -14,7 +14,7 @@ fn builders(group_ends: BTreeMap<u32, Rev>) -> SegmentBuilders {
     let identity =
         EncryptionConfig { resources: vec![], providers: vec![ProviderConfig::Identity] };
     let providers = Providers::from_config(&identity, Sealing::None, &mut |_| unreachable!());
-    let (data, index) = (DataSeed::random(&mut entropy), IndexSeed::random(&mut entropy));
+    let (data, index) = (DataKey::random(&mut entropy), IndexKey::random(&mut entropy));
     let tag_key = TagKey::random(&mut entropy);
     let access = Access::new(AccessParts {
         store: Store::with_backend(Arc::new(InMemory::new()), "memory", StoreOptions::default()),

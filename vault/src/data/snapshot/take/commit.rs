@@ -123,9 +123,9 @@ pub(super) async fn commit(
             draft.actions.push(Action { kind, snapshot: 0, reason });
         }
     }
-    // If the head lists the seed, its entry there is kept: a rewrap may have changed its wraps.
-    if !chain.head().seeds.iter().any(|seed| seed.seed_id == keys.seed().seed_id) {
-        draft.seeds = vec![keys.seed().clone()];
+    // If the head lists the data key, its entry there is kept: a rewrap may have changed its wraps.
+    if !chain.head().sealing_keys.iter().any(|key| key.id == keys.sealing_key().id) {
+        draft.sealing_keys = vec![keys.sealing_key().clone()];
     }
     let (revision, time_ms) = (facts.revision, access.clock().now_ms());
     draft.high_water = Some(HighWater { revision, raft_index: facts.raft_index, time_ms });

@@ -2,7 +2,7 @@
 
 use crate::format::keys::*;
 use crate::format::*;
-use crate::proto::{SeedKind, Wrap};
+use crate::proto::{SealingKeyKind, Wrap};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use zeroize::Zeroizing;
@@ -51,7 +51,7 @@ enum Answer {
     #[default]
     Right,
     Down,
-    OtherSeed,
+    OtherSealingKey,
     Nothing,
     LongCiphertext,
     NoKeyId,
@@ -92,7 +92,7 @@ impl KmsService for Plugin {
     ) -> Result<Zeroizing<Vec<u8>>, ServiceError> {
         let plain: Vec<u8> = encrypted.ciphertext.iter().map(|byte| byte ^ 0xa5).collect();
         match *self.answer.lock().unwrap() {
-            Answer::OtherSeed => Ok(Zeroizing::new([&[1; 32], &plain[32..]].concat())),
+            Answer::OtherSealingKey => Ok(Zeroizing::new([&[1; 32], &plain[32..]].concat())),
             Answer::Nothing => Ok(Zeroizing::new(Vec::new())),
             _ if encrypted.key_id != "kek-1" || encrypted.annotations.len() != 1 => {
                 Err(ServiceError::Refused { detail: "key not found".into() })
@@ -107,20 +107,23 @@ fn owner() -> WrapOwner {
     WrapOwner { vault: VaultId::random(&mut entropy), cluster: ClusterId::random(&mut entropy) }
 }
 
-fn seed() -> Seed {
-    Seed::random(SeedKind::Index, &mut SeededEntropy::new(2))
+fn sealing_key() -> SealingKey {
+    SealingKey::random(SealingKeyKind::Index, &mut SeededEntropy::new(2))
 }
 
 async fn wrap(providers: &Providers) -> SealedWrap {
     let new = NewWrap::random(&mut SeededEntropy::new(3));
-    providers.wrap(&seed(), owner(), false, 1_700_000_000_000, new).await.unwrap()
+    providers.wrap(&sealing_key(), owner(), false, 1_700_000_000_000, new).await.unwrap()
 }
 
-async fn open(providers: &Providers, bytes: &[u8]) -> Result<OpenedSeed, WrapError> {
-    let opened = providers.open_bytes(bytes, seed().id(), owner(), false).await;
+async fn open(providers: &Providers, bytes: &[u8]) -> Result<OpenedKey, WrapError> {
+    let opened = providers.open_bytes(bytes, sealing_key().id(), owner(), false).await;
     if let Ok(opened) = &opened {
-        assert_eq!(opened.seed.secret(), seed().secret());
-        assert_eq!((opened.seed.id(), opened.seed.kind()), (seed().id(), SeedKind::Index));
+        assert_eq!(opened.sealing_key.secret(), sealing_key().secret());
+        assert_eq!(
+            (opened.sealing_key.id(), opened.sealing_key.kind()),
+            (sealing_key().id(), SealingKeyKind::Index)
+        );
     }
     opened
 }
@@ -184,24 +187,26 @@ async fn identity_needs_an_unsealed_vault_and_sealing_none() {
     let agreed = providers_with(&[IDENTITY], Sealing::None, &Arc::default());
     assert!(agreed.unsealed());
     assert!(!providers(&[IDENTITY]).unsealed());
-    let sealed = agreed.wrap(&seed(), owner(), true, 0, new()).await.unwrap();
-    let opened = agreed.open_bytes(&sealed.bytes, seed().id(), owner(), true).await.unwrap();
-    assert_eq!(opened.seed.secret(), seed().secret());
+    let sealed = agreed.wrap(&sealing_key(), owner(), true, 0, new()).await.unwrap();
+    let opened = agreed.open_bytes(&sealed.bytes, sealing_key().id(), owner(), true).await.unwrap();
+    assert_eq!(opened.sealing_key.secret(), sealing_key().secret());
 
     for (providers, unsealed) in [(&agreed, false), (&providers(&[IDENTITY]), true)] {
-        let refused = providers.wrap(&seed(), owner(), unsealed, 0, new()).await.unwrap_err();
+        let refused =
+            providers.wrap(&sealing_key(), owner(), unsealed, 0, new()).await.unwrap_err();
         assert_eq!(refused, WrapError::IdentityInSealedVault);
-        let refused = providers.open_bytes(&sealed.bytes, seed().id(), owner(), unsealed).await;
-        assert!(matches!(refused, Err(WrapError::UnencryptedSeed { .. })));
+        let refused =
+            providers.open_bytes(&sealed.bytes, sealing_key().id(), owner(), unsealed).await;
+        assert!(matches!(refused, Err(WrapError::UnencryptedSealingKey { .. })));
     }
     // A forged identity wrap does not open in a sealed vault, wherever `identity` is in the list.
     let list = [&key("aesgcm", "k", KEYS[0].2)[..], IDENTITY];
     let mixed = providers_with(&list, Sealing::None, &Arc::default());
     assert!(!mixed.unsealed());
-    let refused = mixed.open_bytes(&sealed.bytes, seed().id(), owner(), false).await;
-    assert!(matches!(refused, Err(WrapError::UnencryptedSeed { .. })));
+    let refused = mixed.open_bytes(&sealed.bytes, sealing_key().id(), owner(), false).await;
+    assert!(matches!(refused, Err(WrapError::UnencryptedSealingKey { .. })));
     // While an unsealed vault is converted to a sealed one, both kinds of wraps open.
-    assert!(mixed.open_bytes(&sealed.bytes, seed().id(), owner(), true).await.is_ok());
+    assert!(mixed.open_bytes(&sealed.bytes, sealing_key().id(), owner(), true).await.is_ok());
 }
 
 #[tokio::test]
@@ -228,14 +233,14 @@ async fn a_wrap_with_any_forged_field_does_not_open() {
     let forgeries: [(&str, Forge); 12] = [
         ("another vault", |wrap| wrap.vault_id = vec![1; 16].into()),
         ("another cluster", |wrap| wrap.cluster_id = vec![1; 16].into()),
-        ("another data key", |wrap| wrap.seed_id = vec![1; 16].into()),
+        ("another data key", |wrap| wrap.sealing_key_id = vec![1; 16].into()),
         ("", |wrap| wrap.wrap_id = vec![1; 16].into()),
-        ("unknown kind", |wrap| wrap.seed_kind = 0),
-        ("", |wrap| wrap.seed_kind = SeedKind::Data as i32),
+        ("unknown kind", |wrap| wrap.key_kind = 0),
+        ("", |wrap| wrap.key_kind = SealingKeyKind::Data as i32),
         ("", |wrap| wrap.provider_name.push('x')),
         ("unknown kind", |wrap| wrap.provider_kind = "rot13".into()),
         ("", |wrap| wrap.commitment = vec![0; 32].into()),
-        ("", |wrap| wrap.sealed_seed = wrap.sealed_seed.slice(1..)),
+        ("", |wrap| wrap.sealed_key = wrap.sealed_key.slice(1..)),
         ("", |wrap| wrap.created_ms += 1),
         ("does not match its key check", |wrap| wrap.key_check = vec![0; 8].into()),
     ];
@@ -271,7 +276,7 @@ async fn invalid_plugin_responses_are_errors() {
     let sealed = wrap(&providers).await;
     assert_eq!(sealed.reference.key_id, "kek-1");
     assert_eq!(sealed.wrap.annotations["tenant.example.com"], "7");
-    for answer in [Answer::OtherSeed, Answer::Nothing] {
+    for answer in [Answer::OtherSealingKey, Answer::Nothing] {
         *plugin.answer.lock().unwrap() = answer;
         let error = open(&providers, &sealed.bytes).await.unwrap_err();
         assert!(matches!(error, WrapError::Damaged { .. }), "{error}");
@@ -279,7 +284,7 @@ async fn invalid_plugin_responses_are_errors() {
     for answer in [Answer::Down, Answer::LongCiphertext, Answer::NoKeyId, Answer::ManyAnnotations] {
         *plugin.answer.lock().unwrap() = answer;
         let new = NewWrap::random(&mut SeededEntropy::new(3));
-        let error = providers.wrap(&seed(), owner(), false, 0, new).await.unwrap_err();
+        let error = providers.wrap(&sealing_key(), owner(), false, 0, new).await.unwrap_err();
         let WrapError::Service { source, .. } = &error else { panic!("{error}") };
         assert_eq!(answer == Answer::Down, matches!(source, ServiceError::Unavailable { .. }));
     }
@@ -322,9 +327,9 @@ async fn debug_output_contains_no_secret() {
     let providers = providers(&list);
     let sealed = wrap(&providers).await;
     let opened = open(&providers, &sealed.bytes).await.unwrap();
-    let shown = format!("{providers:?} {opened:?} {:?} {:?}", seed(), Keyring::new());
-    let secret: Vec<String> = seed().secret().iter().map(u8::to_string).collect();
+    let shown = format!("{providers:?} {opened:?} {:?} {:?}", sealing_key(), Keyring::new());
+    let secret: Vec<String> = sealing_key().secret().iter().map(u8::to_string).collect();
     assert!(!shown.contains(&secret.join(", ")), "{shown}");
     assert!(!shown.contains("48, 49, 50, 51"), "{shown}");
-    assert!(shown.contains(&seed().id().to_string()) && shown.contains("k16:"), "{shown}");
+    assert!(shown.contains(&sealing_key().id().to_string()) && shown.contains("k16:"), "{shown}");
 }

@@ -1,4 +1,4 @@
-//! Errors of wrapping seeds and opening wraps, and how messages name a wrap.
+//! Errors of wrapping sealing keys and opening wraps, and how messages name a wrap.
 //!
 //! No message contains key material. Fields of a wrap are shortened before they are printed.
 
@@ -10,7 +10,7 @@ use std::fmt;
 /// Longest id that is printed. A valid id has 16 bytes.
 const SHOWN_ID_BYTES: usize = 64;
 
-/// Why a seed could not be wrapped, or a wrap not opened.
+/// Why a sealing key could not be wrapped, or a wrap not opened.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WrapError {
     /// No configured provider matches the one that the wrap names.
@@ -45,12 +45,12 @@ pub enum WrapError {
         /// Its id.
         key_id: String,
     },
-    /// The wrap contains an unencrypted seed, which is not allowed here.
+    /// The wrap contains an unencrypted key, which is not allowed here.
     #[error(
         "{wrap} contains an unencrypted data key (identity), which is allowed only in a vault created \
          without sealing and with `sealing: none` in the local configuration"
     )]
-    UnencryptedSeed {
+    UnencryptedSealingKey {
         /// The wrap.
         wrap: WrapName,
     },
@@ -66,7 +66,7 @@ pub enum WrapError {
          head -c 32 /dev/urandom | base64"
     )]
     ExampleKey,
-    /// The stored bytes are damaged: another copy, or another wrap of the seed, is needed.
+    /// The stored bytes are damaged: another copy, or another wrap of the sealing key, is needed.
     #[error("{wrap} is damaged: {reason}")]
     Damaged {
         /// The wrap.
@@ -74,7 +74,7 @@ pub enum WrapError {
         /// What is wrong.
         reason: &'static str,
     },
-    /// A sound wrap of another vault, cluster or seed.
+    /// A sound wrap of another vault, cluster or sealing key.
     #[error("{wrap} is in the wrong place: {reason}")]
     Exchanged {
         /// The wrap.
@@ -102,13 +102,13 @@ pub enum WrapError {
 pub struct WrapName {
     /// Its id in hex; empty if it has none.
     pub wrap: String,
-    /// The seed's id in hex.
-    pub seed: String,
+    /// The sealing key's id in hex.
+    pub sealing_key: String,
 }
 
 impl fmt::Display for WrapName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "wrap {} of data key {}", self.wrap, self.seed)
+        write!(f, "wrap {} of data key {}", self.wrap, self.sealing_key)
     }
 }
 
@@ -124,7 +124,7 @@ fn hint(needed: &KeyName) -> &'static str {
 
 pub(super) fn name_of(wrap: &Wrap) -> WrapName {
     let shown = |id: &[u8]| hex(&id[..id.len().min(SHOWN_ID_BYTES)]);
-    WrapName { wrap: shown(&wrap.wrap_id), seed: shown(&wrap.seed_id) }
+    WrapName { wrap: shown(&wrap.wrap_id), sealing_key: shown(&wrap.sealing_key_id) }
 }
 
 pub(super) fn damaged(wrap: &Wrap, reason: &'static str) -> WrapError {

@@ -1,8 +1,8 @@
 //! Opens wraps.
 //!
 //! A wrap is opened only in the place that it names, and only with the key that it names. The
-//! opened seed is compared with the wrap's commitment, so a broken or hostile plugin cannot
-//! substitute another seed.
+//! opened sealing key is compared with the wrap's commitment, so a broken or hostile plugin cannot
+//! substitute another sealing key.
 
 use super::MAX_NAME_BYTES;
 use super::error::{WrapError, damaged, name_of};
@@ -10,19 +10,19 @@ use crate::format::keys::place::WrapPlace;
 use crate::format::keys::provider::{Backend, Provider};
 use crate::format::keys::service::check_response;
 use crate::format::keys::{
-    Encrypted, KeyName, KmsService, ProviderKind, Providers, Seed, WrapOwner, local, recovery,
+    Encrypted, KeyName, KmsService, ProviderKind, Providers, SealingKey, WrapOwner, local, recovery,
 };
 use crate::format::seal::equal_in_constant_time;
-use crate::format::{SeedId, WrapId, decode_wrap, hex};
-use crate::proto::{SeedKind, Wrap};
+use crate::format::{SealingKeyId, WrapId, decode_wrap, hex};
+use crate::proto::{SealingKeyKind, Wrap};
 use holdfast_policies::providers::{Key, KeyMatch, match_key};
 use zeroize::Zeroizing;
 
-/// A seed that was unwrapped.
+/// A sealing key that was unwrapped.
 #[derive(Debug, Clone)]
-pub struct OpenedSeed {
-    /// The seed.
-    pub seed: Seed,
+pub struct OpenedKey {
+    /// The sealing key.
+    pub sealing_key: SealingKey,
     /// The key that opened it.
     pub by: KeyName,
     /// Whether the first provider opened it. If not, the key is still needed until a rewrap;
@@ -31,56 +31,56 @@ pub struct OpenedSeed {
 }
 
 impl Providers {
-    /// Opens a stored wrap object of this seed.
+    /// Opens a stored wrap object of this sealing key.
     pub async fn open_bytes(
         &self,
         bytes: &[u8],
-        seed: SeedId,
+        key: SealingKeyId,
         owner: WrapOwner,
         unsealed: bool,
-    ) -> Result<OpenedSeed, WrapError> {
-        self.open(&decode_wrap(bytes)?, seed, owner, unsealed).await
+    ) -> Result<OpenedKey, WrapError> {
+        self.open(&decode_wrap(bytes)?, key, owner, unsealed).await
     }
 
-    /// Opens a wrap of this seed. `unsealed`: whether the vault was created without sealing,
+    /// Opens a wrap of this sealing key. `unsealed`: whether the vault was created without sealing,
     /// according to its root.
     pub async fn open(
         &self,
         wrap: &Wrap,
-        seed: SeedId,
+        sealing_key: SealingKeyId,
         owner: WrapOwner,
         unsealed: bool,
-    ) -> Result<OpenedSeed, WrapError> {
+    ) -> Result<OpenedKey, WrapError> {
         let needed = needed_key(wrap)?;
-        let place = place_of(wrap, seed, owner, &needed)?;
+        let place = place_of(wrap, sealing_key, owner, &needed)?;
         let provider = self.provider_for(wrap, &needed)?;
         let secret = match &provider.backend {
-            Backend::Identity if self.consent(unsealed).allow_clear() => {
-                exact(&wrap.sealed_seed)
-                    .ok_or_else(|| damaged(wrap, "its data key does not have 32 bytes"))?
+            Backend::Identity if self.consent(unsealed).allow_clear() => exact(&wrap.sealed_key)
+                .ok_or_else(|| damaged(wrap, "its data key does not have 32 bytes"))?,
+            Backend::Identity => {
+                return Err(WrapError::UnencryptedSealingKey { wrap: name_of(wrap) });
             }
-            Backend::Identity => return Err(WrapError::UnencryptedSeed { wrap: name_of(wrap) }),
             Backend::Local(_, key) => {
                 let data = place.associated_data(&wrap.key_id);
-                let opened = key.open(nonce_of(wrap)?, &data, &wrap.sealed_seed);
+                let opened = key.open(nonce_of(wrap)?, &data, &wrap.sealed_key);
                 opened.ok_or_else(|| {
                     damaged(wrap, "it cannot be decrypted with the key that it names")
                 })?
             }
             Backend::Recovery(key) => {
                 let data = place.associated_data(&wrap.key_id);
-                let opened = key.open(nonce_of(wrap)?, &data, &wrap.sealed_seed);
+                let opened = key.open(nonce_of(wrap)?, &data, &wrap.sealed_key);
                 opened
                     .ok_or_else(|| damaged(wrap, "it cannot be decrypted with the recovery key"))?
             }
             Backend::Kms(service) => open_kms(&**service, wrap, &needed).await?,
         };
-        let opened = Seed::from_secret(seed, place.seed_kind, &secret);
+        let opened = SealingKey::from_secret(sealing_key, place.key_kind, &secret);
         if !equal_in_constant_time(&place.commitment(&opened), &wrap.commitment) {
             return Err(damaged(wrap, "its data key does not match its commitment"));
         }
         let by_first = std::ptr::eq(provider, self.first());
-        Ok(OpenedSeed { seed: opened, by: needed, by_first })
+        Ok(OpenedKey { sealing_key: opened, by: needed, by_first })
     }
 
     /// Finds the one provider that a wrap names.
@@ -146,7 +146,7 @@ fn needed_key(wrap: &Wrap) -> Result<KeyName, WrapError> {
 /// The place that the wrap names, which must be the place where it was found.
 fn place_of<'w>(
     wrap: &'w Wrap,
-    seed: SeedId,
+    sealing_key: SealingKeyId,
     owner: WrapOwner,
     needed: &KeyName,
 ) -> Result<WrapPlace<'w>, WrapError> {
@@ -157,25 +157,25 @@ fn place_of<'w>(
     if wrap.cluster_id != owner.cluster.as_bytes()[..] {
         return Err(elsewhere("it belongs to another cluster"));
     }
-    if wrap.seed_id != seed.as_bytes()[..] {
+    if wrap.sealing_key_id != sealing_key.as_bytes()[..] {
         return Err(elsewhere("it belongs to another data key"));
     }
     let id = WrapId::from_bytes(&wrap.wrap_id);
     let id = id.map_err(|_| damaged(wrap, "its id does not have 16 bytes"))?;
-    if wrap.seed_kind() == SeedKind::Unspecified {
+    if wrap.key_kind() == SealingKeyKind::Unspecified {
         return Err(damaged(wrap, "its data key is of an unknown kind"));
     }
     Ok(WrapPlace {
         owner,
         wrap: id,
-        seed,
-        seed_kind: wrap.seed_kind(),
+        sealing_key,
+        key_kind: wrap.key_kind(),
         created_ms: wrap.created_ms,
         provider: (needed.kind, &wrap.provider_name),
     })
 }
 
-/// Opens a wrap with a KMS plugin, which must return seed ‖ commitment.
+/// Opens a wrap with a KMS plugin, which must return sealing key ‖ commitment.
 async fn open_kms(
     service: &dyn KmsService,
     wrap: &Wrap,
@@ -183,7 +183,7 @@ async fn open_kms(
 ) -> Result<Zeroizing<[u8; 32]>, WrapError> {
     let annotations = wrap.annotations.iter().map(|(name, value)| (name.clone(), value.to_vec()));
     let encrypted = Encrypted {
-        ciphertext: wrap.sealed_seed.to_vec(),
+        ciphertext: wrap.sealed_key.to_vec(),
         key_id: wrap.key_id.clone(),
         annotations: annotations.collect(),
     };
@@ -195,11 +195,11 @@ async fn open_kms(
         needed: Box::new(needed.clone()),
         source,
     })?;
-    let (seed, commitment) = plain.split_at_checked(32).unwrap_or_default();
+    let (key, commitment) = plain.split_at_checked(32).unwrap_or_default();
     if !equal_in_constant_time(commitment, &wrap.commitment) {
         return Err(damaged(wrap, "the plugin returned other data than was wrapped"));
     }
-    exact(seed).ok_or_else(|| damaged(wrap, "the plugin returned data that is not a data key"))
+    exact(key).ok_or_else(|| damaged(wrap, "the plugin returned data that is not a data key"))
 }
 
 fn nonce_of(wrap: &Wrap) -> Result<&[u8; 12], WrapError> {
@@ -207,9 +207,9 @@ fn nonce_of(wrap: &Wrap) -> Result<&[u8; 12], WrapError> {
 }
 
 fn exact(bytes: &[u8]) -> Option<Zeroizing<[u8; 32]>> {
-    let mut seed = Zeroizing::new([0; 32]);
+    let mut key = Zeroizing::new([0; 32]);
     (bytes.len() == 32).then(|| {
-        seed.copy_from_slice(bytes);
-        seed
+        key.copy_from_slice(bytes);
+        key
     })
 }

@@ -1,5 +1,5 @@
-//! Seeds whose wraps are all lost. What they encrypted is stored again, and backups go on. A wrap
-//! that just cannot be read at the moment doesn't count as lost.
+//! Sealing keys whose wraps are all lost. What they encrypted is stored again, and backups go on. A
+//! wrap that just cannot be read at the moment doesn't count as lost.
 
 use crate::support::{
     Etcd, Inner, delete, exists, memory, names, options, over, read_inline, small_snapshot,
@@ -7,7 +7,7 @@ use crate::support::{
 use holdfast_vault::chain::rules::ChainLimits;
 use holdfast_vault::check::{CheckOptions, Level};
 use holdfast_vault::init::VaultOptions;
-use holdfast_vault::proto::{ObjectKind, Seed, SeedKind};
+use holdfast_vault::proto::{ObjectKind, SealingKey, SealingKeyKind};
 use holdfast_vault::snapshot::{Finding, Summary};
 use holdfast_vault::store::faults::{Fault, Faulty};
 use holdfast_vault::vault::Vault;
@@ -21,16 +21,16 @@ fn often(seed: u64) -> VaultOptions {
     VaultOptions { limits, ..options(seed) }
 }
 
-/// The names of both copies of all wraps of a seed.
-async fn copies(inner: &Inner, seed: &Seed) -> Vec<String> {
-    let hex: String = seed.seed_id.iter().map(|byte| format!("{byte:02x}")).collect();
+/// The names of both copies of all wraps of a sealing key.
+async fn copies(inner: &Inner, key: &SealingKey) -> Vec<String> {
+    let hex: String = key.id.iter().map(|byte| format!("{byte:02x}")).collect();
     let found = names(inner, &hex).await;
     assert!(found.len() >= 2, "{found:?}");
     found
 }
 
-async fn lose(inner: &Inner, seed: &Seed) {
-    for name in copies(inner, seed).await {
+async fn lose(inner: &Inner, key: &SealingKey) {
+    for name in copies(inner, key).await {
         delete(inner, &name).await;
     }
 }
@@ -43,19 +43,18 @@ fn lost(summary: &Summary) -> BTreeSet<String> {
     lost.collect()
 }
 
-/// The ids of live objects of this kind that a seed encrypts.
-fn under(vault: &Vault, seed: &Seed, kind: ObjectKind) -> BTreeSet<String> {
+/// The ids of live objects of this kind that a sealing key encrypts.
+fn under(vault: &Vault, key: &SealingKey, kind: ObjectKind) -> BTreeSet<String> {
     let is = |object: &holdfast_vault::proto::ObjectRef| {
-        object.kind() == kind
-            && (object.data_seed_id == seed.seed_id || object.index_seed_id == seed.seed_id)
+        object.kind() == kind && (object.data_key_id == key.id || object.index_key_id == key.id)
     };
     let live = vault.chain().state().live();
     live.filter(|(_, one)| is(&one.object)).map(|(id, _)| id.to_string()).collect()
 }
 
-fn oldest(vault: &Vault, kind: SeedKind) -> Seed {
-    let seeds = vault.head().seeds.iter().filter(|seed| seed.kind() == kind);
-    seeds.min_by_key(|seed| seed.created_ms).unwrap().clone()
+fn oldest(vault: &Vault, kind: SealingKeyKind) -> SealingKey {
+    let sealing_keys = vault.head().sealing_keys.iter().filter(|key| key.kind() == kind);
+    sealing_keys.min_by_key(|key| key.created_ms).unwrap().clone()
 }
 
 async fn commits(vault: &mut Vault, snapshot: u64, count: usize) {
@@ -65,19 +64,19 @@ async fn commits(vault: &mut Vault, snapshot: u64, count: usize) {
 }
 
 #[tokio::test]
-async fn records_under_a_lost_data_seed_are_stored_again() {
+async fn records_under_a_lost_data_key_are_stored_again() {
     let inner = memory();
     let mut vault = Vault::init(over(inner.clone()), often(1)).await.unwrap();
     let mut etcd = Etcd::filled(40, 300);
     let first = small_snapshot(&mut vault, &etcd).await;
-    let seed = oldest(&vault, SeedKind::Data);
+    let key = oldest(&vault, SealingKeyKind::Data);
     etcd.put("of another process", 300);
     let mut other = Vault::open(over(inner.clone()), often(2)).await.unwrap();
     let second = small_snapshot(&mut other, &etcd).await;
     assert!(second.findings.is_empty());
-    let expected = under(&other, &seed, ObjectKind::Segment);
+    let expected = under(&other, &key, ObjectKind::Segment);
     assert!(expected.len() > 2, "{expected:?}");
-    lose(&inner, &seed).await;
+    lose(&inner, &key).await;
 
     let mut fresh = Vault::open(over(inner.clone()), often(3)).await.unwrap();
     for level in [Level::L0, Level::L1, Level::L2] {
@@ -105,25 +104,25 @@ async fn records_under_a_lost_data_seed_are_stored_again() {
 }
 
 #[tokio::test]
-async fn objects_under_a_lost_index_seed_are_stored_again() {
-    // Whether the newest body is encrypted under the new seed.
+async fn objects_under_a_lost_index_key_are_stored_again() {
+    // Whether the newest body is encrypted under the new index key.
     for later in [true, false] {
         let inner = memory();
         let mut vault = Vault::init(over(inner.clone()), often(1)).await.unwrap();
         let mut etcd = Etcd::filled(40, 300);
         let mut newest = small_snapshot(&mut vault, &etcd).await;
-        let seed = oldest(&vault, SeedKind::Index);
-        vault.rotate_index_seed().await.unwrap();
+        let key = oldest(&vault, SealingKeyKind::Index);
+        vault.rotate_index_key().await.unwrap();
         if later {
-            etcd.put("under the new seed", 300);
+            etcd.put("under the new key", 300);
             newest = small_snapshot(&mut vault, &etcd).await;
         }
         // Enough commits that the newest ledger, and everything after it, is encrypted under the
-        // new seed.
+        // new index key.
         commits(&mut vault, newest.number, 6).await;
-        let segments = under(&vault, &seed, ObjectKind::Segment);
+        let segments = under(&vault, &key, ObjectKind::Segment);
         assert!(segments.len() > 2, "{segments:?}");
-        lose(&inner, &seed).await;
+        lose(&inner, &key).await;
 
         let mut fresh = Vault::open(over(inner.clone()), often(3)).await.unwrap();
         etcd.put("even later", 300);
@@ -143,15 +142,16 @@ async fn objects_under_a_lost_index_seed_are_stored_again() {
     }
 }
 
-/// Any error except "not found" may be temporary, and one wrap of several is enough to open a seed.
+/// Any error except "not found" may be temporary, and one wrap of several is enough to open a
+/// sealing key.
 #[tokio::test]
 async fn a_temporarily_unreadable_wrap_does_not_count_as_lost() {
     let inner = memory();
     let mut vault = Vault::init(over(inner.clone()), often(1)).await.unwrap();
     let mut etcd = Etcd::filled(40, 300);
     small_snapshot(&mut vault, &etcd).await;
-    let seed = oldest(&vault, SeedKind::Data);
-    let names = copies(&inner, &seed).await;
+    let key = oldest(&vault, SealingKeyKind::Data);
+    let names = copies(&inner, &key).await;
     delete(&inner, &names[1]).await;
     let faulty = Arc::new(Faulty::new(inner.clone()));
     faulty.on_name(&names[0], Fault::FailBefore);
