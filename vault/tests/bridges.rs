@@ -147,8 +147,42 @@ async fn a_fault_at_any_call_of_a_bridge_does_no_harm() {
 }
 
 #[tokio::test]
-async fn there_is_no_bridge_without_the_head_a_page_or_a_newer_body() {
-    for case in ["head", "page", "body", "pack", "status"] {
+async fn backups_go_on_after_a_snapshot_has_lost_its_commit_and_its_body() {
+    for seed in 1..=24 {
+        let (mut world, case) = (World::after_steps(seed, seed).await, format!("seed {seed}"));
+        let (has_successor, comes_back) = (seed % 2 == 0, seed % 4 > 1);
+        world.snapshot().await;
+        let (number, body) = (world.vault.head().number, world.newest_body());
+        if has_successor {
+            world.snapshot().await;
+        }
+        world.vault.pin(number, "a later commit", 0).await.unwrap();
+        world.vault.unpin(number).await.unwrap();
+        let bytes = get(&world.inner, &body).await;
+        for name in names(&world.inner, "/ledger/").await.iter().chain([&body]) {
+            delete(&world.inner, name).await;
+        }
+        delete(&world.inner, &world.commit(number)).await;
+        let mut other = world.open().await;
+        assert_ne!(other.bridge_gap().await.unwrap(), [], "{case}");
+        if comes_back {
+            put(&world.inner, &body, bytes).await;
+            world.assert_restores(&world.inner, &case).await;
+        }
+        let findings = world.open().await.check(&check_all()).await.unwrap().findings;
+        assert!(findings.iter().all(|found| found.object == body), "{case}: {findings:?}");
+        assert!(comes_back || !findings.is_empty(), "{case}");
+        for _ in 0..4 {
+            world.snapshot().await;
+        }
+        world.prune_orphans_after_a_week().await;
+        world.assert_sound(&case).await;
+    }
+}
+
+#[tokio::test]
+async fn there_is_no_bridge_without_the_head_a_page_or_a_pack() {
+    for case in ["head", "page", "pack", "status"] {
         let (mut world, _) = World::with_gap().await;
         world.snapshot().await;
         let (access, head) = (world.vault.access(), world.vault.head());
@@ -156,7 +190,6 @@ async fn there_is_no_bridge_without_the_head_a_page_or_a_newer_body() {
         match case {
             "head" => put(&world.inner, &world.commit(head.number), vec![7; 900]).await,
             "page" => delete(&world.inner, &names(&world.inner, "/page/").await[0]).await,
-            "body" => delete(&world.inner, &world.newest_body()).await,
             "pack" => {
                 let name = format!("{}/pack/{id}", access.names().folder());
                 put(&world.inner, &name, vec![7; 900]).await;

@@ -303,9 +303,11 @@ fn check_identity(header: &Header, expected: &Expected<'_>) -> Result<(), Format
     {
         "it has another id"
     } else if expected.reference.is_some_and(|known| {
+        // A bridge cannot know the data key of a body that is lost at the time.
+        let is_unknown = header.kind == ObjectKind::Body && known.data_key_id.is_empty();
         known.kind != header.kind as i32
             || known.index_key_id != sealing_key(Some(header.index_key))
-            || known.data_key_id != sealing_key(header.data_key)
+            || !is_unknown && known.data_key_id != sealing_key(header.data_key)
     }) {
         "its kind or data keys do not match the chain"
     } else {

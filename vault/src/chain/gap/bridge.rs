@@ -1,8 +1,9 @@
 //! Plans the commit that bridges a gap below the head. Its ledger has a rebuilt state, so that no
 //! reader needs the lost objects.
 //!
-//! - The rebuilt state keeps whatever a snapshot, the log or a node may need. Where a lost commit
-//!   leaves a doubt, an object stays longer. If that is not certain, there is no bridge.
+//! - The rebuilt state keeps whatever the log, a node or a snapshot with a body may need. Where a
+//!   lost commit leaves a doubt, an object stays longer. If that is not certain, there is no
+//!   bridge.
 //! - The rebuilt state can differ from the one that a running writer has in memory. A commit from
 //!   that writer could then break the rules for every other reader. So a bridge cannot be applied
 //!   to any state but that of its own ledger; see [`fence`].

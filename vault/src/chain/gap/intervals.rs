@@ -6,11 +6,11 @@
 
 use super::packs::{has_expired, overlap};
 use super::replay::Replay;
-use crate::chain::access::AccessError;
+use crate::chain::access::{Access, AccessError};
 use crate::chain::state::{StoredObject, object_id};
 use crate::chain::{Chain, ChainError};
 use crate::format::{ObjectId, open_body};
-use crate::proto::{Commit, ObjectKind, ObjectRef};
+use crate::proto::{Body, Commit, ObjectKind, ObjectRef};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Objects by their ids.
@@ -26,9 +26,11 @@ pub(super) struct Bodies {
 }
 
 /// Reads the bodies of the snapshots from commit `first` on. The replay knows the earlier ones.
+/// A lost body is left out, since its snapshot is broken anyway. Segments that only this body
+/// names become orphans.
 ///
 /// # Errors
-/// Also if a body is lost: it may come back, and nothing else says which segments it needs.
+/// Also if a body is unavailable, because it may become readable again.
 pub(super) async fn read_bodies(chain: &Chain, first: Option<u64>) -> Result<Bodies, ChainError> {
     let (access, mut bodies) = (&chain.access, Bodies::default());
     let Some(first) = first else { return Ok(bodies) };
@@ -37,20 +39,28 @@ pub(super) async fn read_bodies(chain: &Chain, first: Option<u64>) -> Result<Bod
         if reference.kind() != ObjectKind::Body || number < first {
             continue;
         }
-        access.ensure_index_key(reference).await?;
-        let name = access.names().object(ObjectKind::Body, *id);
-        let bytes = access.store().get(&name, reference.size_bytes).await?;
-        let expected = access.expected(ObjectKind::Body, Some(reference));
-        let body = open_body(&bytes, &expected, &access.keyring()).map_err(AccessError::from)?.body;
+        bodies.objects.insert(*id, (number, reference.clone()));
+        let body = match read_body(access, *id, reference).await {
+            Err(error) if error.is_loss() => continue,
+            read => read?,
+        };
         let segments = body.segments.iter().flat_map(|segment| &segment.object);
         let contents = by_id(segments.chain(body.buckets.iter().flat_map(|bucket| &bucket.spill)));
         bodies.contents.insert(number, contents.keys().copied().collect());
-        for (id, object) in contents.into_iter().chain([(*id, reference.clone())]) {
+        for (id, object) in contents {
             let (since, _) = bodies.objects.entry(id).or_insert((number, object));
             *since = number.min(*since);
         }
     }
     Ok(bodies)
+}
+
+async fn read_body(access: &Access, id: ObjectId, body: &ObjectRef) -> Result<Body, ChainError> {
+    access.ensure_index_key(body).await?;
+    let name = access.names().object(ObjectKind::Body, id);
+    let bytes = access.store().get(&name, body.size_bytes).await?;
+    let expected = access.expected(ObjectKind::Body, Some(body));
+    Ok(open_body(&bytes, &expected, &access.keyring()).map_err(AccessError::from)?.body)
 }
 
 /// Adds the objects that the head and the `bodies` name, and ends the intervals of those that a

@@ -42,8 +42,15 @@ impl Base {
             });
         };
         let body = match super::read_body(chain, &entry).await {
-            Ok(opened) => opened.body,
-            Err(error) if error.is_lost_or_unavailable() => {
+            Ok(opened) if named_by(&opened.body)? == objects => Ok(opened.body),
+            // The body has come back after a bridge.
+            Ok(_) => Err("it names other objects than the chain".to_owned()),
+            Err(error) if error.is_lost_or_unavailable() => Err(error.to_string()),
+            Err(error) => return Err(error),
+        };
+        let body = match body {
+            Ok(body) => body,
+            Err(error) => {
                 let number = entry.number;
                 tracing::error!(snapshot = number, %error, "the newest snapshot's body cannot be read");
                 let id = ObjectId::from_bytes(&entry.body_id);
@@ -52,24 +59,7 @@ impl Base {
                 let cluster_id = super::newest_facts(chain).await?.etcd_cluster_id;
                 return Ok(Base { entry, body, live: vec![], objects, lost, cluster_id });
             }
-            Err(error) => return Err(error),
         };
-        let mut named = BTreeSet::new();
-        for segment in &body.segments {
-            named.insert(id_of(segment)?);
-        }
-        for spill in body.buckets.iter().filter_map(|bucket| bucket.spill.as_ref()) {
-            named.insert(object_id(spill).map_err(|detail| SnapshotError::Base { detail })?);
-        }
-        if named != objects {
-            let detail = format!(
-                "snapshot {} names {} objects and the chain's live set has {}",
-                entry.number,
-                named.len(),
-                objects.len()
-            );
-            return Err(SnapshotError::Base { detail });
-        }
         let live = body.segments.iter().map(bitmap).collect::<Result<_, _>>()?;
         let cluster_id = body.facts.as_ref().map_or(0, |facts| facts.etcd_cluster_id);
         Ok(Base { entry: Some(entry), body, live, objects, lost: None, cluster_id })
@@ -225,6 +215,13 @@ impl Base {
         }
         Ok((kept, removed))
     }
+}
+
+/// The segments and spills of a body.
+fn named_by(body: &Body) -> Result<BTreeSet<ObjectId>, SnapshotError> {
+    let spills = body.buckets.iter().filter_map(|bucket| bucket.spill.as_ref());
+    let spills = spills.map(|it| object_id(it).map_err(|detail| SnapshotError::Base { detail }));
+    body.segments.iter().map(id_of).chain(spills).collect()
 }
 
 /// Segments and spills in the chain's live set.

@@ -127,7 +127,6 @@ impl SnapshotReader {
     ) -> Result<SnapshotReader, SnapshotError> {
         let access = chain.access().clone();
         let opened = read_body(chain, &entry).await?;
-        let reference = super::body_reference(chain, &entry).unwrap_or_default();
         let body = &opened.body;
         let mut restored = Vec::new();
         for segment in &body.segments {
@@ -136,7 +135,9 @@ impl SnapshotReader {
                 restored.push((access.clone(), segment.clone()));
             }
         }
-        access.ensure_keys(&reference).await?;
+        if let Some(key) = opened.object.header.data_key {
+            access.ensure_key(key).await?;
+        }
         let mut indexes = futures::stream::iter(restored).map(index_of).buffered(INDEXES);
         let (mut segments, mut frames) = (Vec::new(), Vec::new());
         let keyring = access.keyring();
