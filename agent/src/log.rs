@@ -13,6 +13,7 @@ mod election;
 mod events;
 mod lag;
 mod link;
+mod locked_end;
 mod no_space;
 mod pacing;
 mod recorder;

@@ -8,7 +8,7 @@ use super::election::{Grant, HEAD_START, Lease};
 use super::signs::Proof;
 use super::{Log, LogError, Role, copy, rival};
 use crate::admission::{Cluster, MAY_BE_COPY, has_other_writer};
-use crate::etcd::continuity::{Continuity, HistoryEnd};
+use crate::etcd::continuity::Continuity;
 use crate::report::problems::Kind;
 use holdfast_vault::{Vault, log};
 
@@ -38,8 +38,8 @@ impl Log<'_> {
         let mut lacked = None::<(i64, String)>;
         let mut attempts = self.context.attempts(Kind::LogWithoutLease, "");
         loop {
-            let (end, _) =
-                HistoryEnd::of(vault, &log::Log::list_ends(vault.chain()).await?).await?;
+            let stored = log::Log::list_ends(vault.chain()).await?;
+            let (end, _) = self.history_end(vault, &stored, &lease.client).await?;
             // If this cluster differs or was refused, the takeover stops it while the writer lives.
             let Continuity::Continues { header, .. } = self.continuity(&end, &lease.client).await?
             else {

@@ -104,7 +104,7 @@ impl Log<'_> {
         let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
         let stored = log::Log::list_ends(vault.chain()).await?;
         let served_revision = stored.newest().await?.map_or(0, |last| last.message.served_revision);
-        let (end, last) = HistoryEnd::of(vault, &stored).await?;
+        let (end, last) = self.history_end(vault, &stored, &lease.client).await?;
         // The agent of another cluster has a lease of its own, and must not replace the right one.
         let is_compacted = match self.continuity(&end, &lease.client).await? {
             Continuity::Continues { header, compact_revision } => {
@@ -184,7 +184,7 @@ impl Log<'_> {
     /// Asks for the scheduled backup that this agent has left to a writer that did not take it.
     fn catch_up(&self, taken_ms: i64) {
         let due = Timestamp::from_millisecond(taken_ms).ok();
-        let due = due.and_then(|taken| self.context.backup_schedule().next_after(taken));
+        let due = due.and_then(|taken| self.context.backups.next_after(taken));
         let last_backup_ms = self.context.shared.lock().state.last_backup_ms;
         if due.is_some_and(|due| due.as_millisecond() <= last_backup_ms) {
             self.ask_for_backup();

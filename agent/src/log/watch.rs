@@ -297,16 +297,8 @@ impl Recorder<'_> {
         fragment: bool,
     ) -> Result<(Session, tonic::Streaming<WatchResponse>), Interruption> {
         let through = self.through();
-        let create = WatchCreateRequest {
-            key: vec![0],
-            range_end: vec![0],
-            start_revision: through + 1,
-            fragment,
-            ..WatchCreateRequest::default()
-        };
-        let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         let mut watch = member.watch();
-        let watching = watch.watch(stream::iter([request]).chain(stream::pending()));
+        let watching = watch.watch(all_keys_from(through + 1, fragment));
         let responses = timeout(self.log.context.config.etcd.request_timeout, watching).await;
         let responses =
             member.check("Watch", responses.map_err(|_| Interruption::Silent(through + 1))?)?;
@@ -378,6 +370,18 @@ impl Recorder<'_> {
         session.heard = Instant::now();
         Ok(())
     }
+}
+
+/// The requests of a watch on all keys.
+pub(super) fn all_keys_from(
+    start_revision: i64,
+    fragment: bool,
+) -> impl Stream<Item = WatchRequest> {
+    let (key, range_end) = (vec![0], vec![0]);
+    let create =
+        WatchCreateRequest { key, range_end, start_revision, fragment, ..Default::default() };
+    let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    stream::iter([request]).chain(stream::pending())
 }
 
 fn is_too_large(status: &tonic::Status) -> bool {

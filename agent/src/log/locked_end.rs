@@ -1,0 +1,67 @@
+//! Finds the end of the log while the KMS does not open the last writer's data key.
+//!
+//! The records stay unreadable then, but the last log object names the digest of its last record.
+//! If etcd has that record at that revision, etcd's own records stand in for the stored ones.
+
+use super::LogError;
+use super::events::{Assembler, stored};
+use super::watch::all_keys_from;
+use crate::etcd::continuity::HistoryEnd;
+use holdfast_api::client::Client;
+use holdfast_policies::history::MARKS;
+use holdfast_vault::Vault;
+use holdfast_vault::chain::ChainError;
+use holdfast_vault::format::Record;
+use holdfast_vault::log::{Log, LogSummary};
+use holdfast_vault::snapshot::SnapshotError;
+use std::sync::Arc;
+
+impl super::Log<'_> {
+    /// The end of the history that this agent has to continue, and the log's last object.
+    pub(super) async fn history_end(
+        &self,
+        vault: &Vault,
+        log: &Log,
+        client: &Client,
+    ) -> Result<(HistoryEnd, Option<Arc<LogSummary>>), LogError> {
+        let locked = match HistoryEnd::of(vault, log).await {
+            Err(SnapshotError::Chain(ChainError::Keys(error))) if error.is_kms() => error,
+            read => return Ok(read?),
+        };
+        let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
+        let last = log.newest().await?.filter(|last| {
+            last.position.timeline_id == latest.timeline_id && last.through() >= latest.revision
+        });
+        let limit = self.context.config.etcd.request_timeout;
+        if let Some(last) = last
+            && let Ok(Some(end)) = tokio::time::timeout(limit, served_end(client, &last)).await
+            && end.digest() == last.message.last_record_digest
+        {
+            return Ok((end, Some(last)));
+        }
+        Err(SnapshotError::Chain(ChainError::Keys(locked)).into())
+    }
+}
+
+/// The end that etcd's records give for the last revision of a log object; `None`: it sends none.
+async fn served_end(client: &Client, last: &LogSummary) -> Option<HistoryEnd> {
+    let mut watch = client.serving().await.ok()?.0.watch();
+    let mut responses = watch.watch(all_keys_from(last.through(), true)).await.ok()?.into_inner();
+    let mut assembler = Assembler::new(last.through());
+    let revision = loop {
+        let response = responses.message().await.ok()?.filter(|response| !response.canceled)?;
+        let whole = assembler.add(response.events, response.fragment).ok()?;
+        if let Some(first) = whole.into_iter().next() {
+            break first;
+        }
+    };
+    let (mut end, mut value) = (HistoryEnd::default(), Vec::new());
+    end.cluster_id = last.message.etcd_cluster_id;
+    let skipped = revision.events.len().saturating_sub(MARKS.into());
+    for (sub, event) in (0..).zip(&revision.events).skip(skipped) {
+        value.clear();
+        stored(event).encode(&mut value);
+        end.add(&Record { main: revision.main, sub, tombstone: event.is_delete(), value: &value });
+    }
+    Some(end).filter(|end| !end.digest().is_empty())
+}
