@@ -37,6 +37,8 @@ pub struct Context {
     pub vault: VaultOwner,
     /// The receivers of its hooks.
     pub(crate) receivers: Receivers,
+    /// The schedule of backups on this machine.
+    pub(crate) backups: Arc<Schedule>,
 }
 
 impl Context {
@@ -47,12 +49,8 @@ impl Context {
         let shared = Arc::new(Shared::new(state, env.clock.clone()));
         let vault = VaultOwner::new(config.clone(), env.clone(), shared.clone());
         let receivers = Receivers::of(&config);
-        Context { config, env, metrics, shared, vault, receivers }
-    }
-
-    /// The schedule of backups on this machine.
-    pub fn backup_schedule(&self) -> Schedule {
-        self.config.backup_schedule()
+        let backups = Arc::new(config.backup_schedule());
+        Context { config, env, metrics, shared, vault, receivers, backups }
     }
 
     /// The members that differ from the majority.
@@ -123,7 +121,7 @@ impl Context {
             }
             Kind::NodeFiles => config.wanted_files().is_none(),
             Kind::StoreUnreachable => subject == "log",
-            Kind::HookProgram | Kind::HookUnreachable | Kind::Thread => true,
+            Kind::HookProgram | Kind::HookUnreachable | Kind::StoreCheck | Kind::Thread => true,
             _ => false,
         });
         self.shared.set_problem(Kind::Configuration, "", config.prune_obstacle());
@@ -137,14 +135,14 @@ impl Context {
         let (mut current, now) = (self.shared.lock(), self.env.clock.now());
         current.state.set_run_history(history);
         current.state.metrics = self.metrics.written();
-        let problems = current.health().problems_and_warnings(&self.backup_schedule(), now);
+        let problems = current.health().problems_and_warnings(&self.backups, now);
         current.state.note_problems(problems.iter().map(Problem::id), now.as_millisecond());
         current.save(&self.config.state_directory)
     }
 
     /// The agent's status, ready to be written to the vault; `None` if the vault has never opened.
     pub(crate) fn status(&self, plan: Plan) -> Option<status::Pending> {
-        Some(status::pending(&self.shared, self.vault.access()?, &self.backup_schedule(), plan))
+        Some(status::pending(&self.shared, self.vault.access()?, &self.backups, plan))
     }
 
     /// Writes the status of a process that is about to end.
@@ -164,7 +162,7 @@ impl Context {
     pub(crate) fn hook_status(&self, is_standby: bool, now: Timestamp) -> HookStatus {
         let current = self.shared.lock();
         let health = current.health();
-        let report = health.evaluate(&self.backup_schedule(), now);
+        let report = health.evaluate(&self.backups, now);
         let after = self.config.hooks.as_ref().map_or(1, |hooks| hooks.after_failures);
         let problems = health.problems_for_hooks(&report, after);
         let mut status = HookStatus::of(&current.state, problems, &self.config);

@@ -57,7 +57,7 @@ use holdfast_vault::proto::CatalogueEntry;
 use holdfast_vault::snapshot::{SnapshotError, SnapshotOptions};
 use holdfast_vault::vault::Vault;
 use plan::{LogState, Plan, Reading, Situation};
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -78,6 +78,8 @@ pub struct Backup<'a> {
     /// The agent's state when the backup began.
     state: AgentState,
     agreement: RefCell<Option<Rc<majority::Agreement>>>,
+    /// The first snapshot that any attempt of this backup has committed.
+    first_commit: OnceCell<u64>,
     /// `--take-over`.
     pub(crate) takes_over: bool,
     /// Whether `reclaim` has asked for this backup.
@@ -138,7 +140,7 @@ impl BackupReport {
 /// A snapshot in the vault that has not been read back yet.
 struct Stored {
     report: BackupReport,
-    /// The number of the first snapshot that this backup committed; `None` if it committed none.
+    /// The number of the first snapshot that this attempt committed; `None` if it committed none.
     first: Option<u64>,
     stop: Stop,
 }
@@ -161,6 +163,7 @@ impl<'a> Backup<'a> {
             now_ms,
             state,
             agreement: RefCell::default(),
+            first_commit: OnceCell::new(),
             takes_over: false,
             is_for_reclaim: false,
         }
@@ -299,7 +302,7 @@ impl<'a> Backup<'a> {
         vault: &mut Vault,
         stored: Stored,
     ) -> Result<BackupReport, BackupError> {
-        if let Some(from) = self.state.unverified_from.or(stored.first) {
+        if let Some(from) = self.state.unverified_from.or(self.first_commit.get().copied()) {
             let read = self.timed("verify", verify::verify(vault, from, &stored.stop)).await?;
             tracing::info!(
                 from_commit = from,

@@ -2,11 +2,17 @@
 
 use crate::support::fake::{Fake, Fault};
 use crate::support::{Site, database, eventually, free_port, page, parts};
+use holdfast_agent::config::DrillConfig;
 use holdfast_agent::context::Context;
 use holdfast_agent::daemon::cycle::Job;
+use holdfast_agent::daemon::drill::Drill;
 use holdfast_agent::daemon::jobs::Worker;
-use holdfast_agent::daemon::run::{AgentError, RunEnd, daemon, once};
+use holdfast_agent::daemon::run::{AgentError, Parts, RunEnd, daemon, once};
 use holdfast_agent::report::state::{AgentState, Lock, StateError};
+use holdfast_policies::outcome::Noted;
+use holdfast_restore::drill::DrillReport;
+use holdfast_restore::select::Selected;
+use holdfast_vault::Vault;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -21,7 +27,7 @@ async fn the_daemon_runs_a_backup_serves_its_pages_and_stops_on_sigterm() {
     let (terminate, signals) = mpsc::channel(1);
     let running = tokio::spawn(daemon(config.clone(), parts(), signals));
     let state = site.path("state");
-    eventually("the first round", || {
+    eventually("the first backup", || {
         AgentState::load(&state).is_ok_and(|state| state.last_backup_ms > 0)
     })
     .await;
@@ -53,7 +59,7 @@ async fn agent_once_asks_a_running_agent_for_the_backup() {
     let running = tokio::spawn(daemon(config.clone(), parts(), signals));
     let state = site.path("state");
     let state_file = || AgentState::load(&state).unwrap_or_default();
-    eventually("the first round", || state_file().last_backup_ms > 0).await;
+    eventually("the first backup", || state_file().last_backup_ms > 0).await;
     let first = state_file().last_backup_ms;
 
     let (_second, signals) = mpsc::channel(1);
@@ -76,6 +82,34 @@ async fn agent_once_asks_a_running_agent_for_the_backup() {
     running.await.unwrap().unwrap();
     assert!(!state.join("agent.sock").exists(), "the socket is removed with its agent");
     assert_eq!(site.open().await.snapshots().len(), 2);
+}
+
+struct Panicking;
+
+#[async_trait::async_trait(?Send)]
+impl Drill for Panicking {
+    async fn prove(
+        &self,
+        _: &mut Vault,
+        _: Noted<Selected>,
+        _: bool,
+        _: &DrillConfig,
+    ) -> Result<DrillReport, String> {
+        panic!("the drill of this test");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drill_that_panics_has_failed() {
+    let site = Site::new().await;
+    let (_, url) = Fake::start(database(), Fault::None).await;
+    let (terminate, signals) = mpsc::channel(1);
+    let parts = Parts { drill: Arc::new(Panicking), ..parts() };
+    let running = tokio::spawn(daemon(site.config(&url, "drill: {}\n"), parts, signals));
+    let failure = || AgentState::load(&site.path("state")).ok()?.drill_failure;
+    eventually("the failure", || failure().is_some_and(|it| it.reason.contains("panicked"))).await;
+    terminate.send(()).await.unwrap();
+    running.await.unwrap().unwrap();
 }
 
 /// An agent of an earlier version holds the lock and accepts no requests.

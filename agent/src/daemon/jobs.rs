@@ -25,7 +25,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use crate::daemon::cycle::{Ending, Job};
-use crate::report::state::StateError;
+use crate::report::state::{DrillFailure, StateError};
 use crate::snapshot::BackupReport;
 use crate::vaults::damage::{self, DamagedObject};
 
@@ -178,6 +178,28 @@ impl Worker {
         let ending = if stands { Ending::Failed } else { Ending::Done };
         JobResult { job: Job::DrillCheck, ending, report: None, error: None }
     }
+}
+
+/// Records that a job has panicked, as the job would have recorded a failure. Gives the reason.
+pub(super) fn record_panic(context: &Context, job: Job) -> String {
+    tracing::error!(%job, "A job panicked. Please report this with the log.");
+    context.metrics.failed("internal", "panic");
+    context.metrics.running.with_label_values(&[job_label(job)]).set(0);
+    let reason = "it panicked; please report this with the log".to_owned();
+    match job {
+        Job::Backup => context.shared.lock().state.last_error.clone_from(&reason),
+        Job::Drill => {
+            context.metrics.drill_passed.set(0);
+            let (reason, at_ms) = (reason.clone(), context.env.clock.now_ms());
+            context.shared.lock().state.drill_failure =
+                Some(DrillFailure { reason, at_ms, ..DrillFailure::default() });
+        }
+        Job::Prune => context.shared.set_problem(Kind::Prune, "", [reason.clone()]),
+        Job::Pack => context.shared.set_problem(Kind::Pack, "", [reason.clone()]),
+        // The problem that has started these stays.
+        Job::Rewrap | Job::DrillCheck => {}
+    }
+    reason
 }
 
 fn left_to_others(job: Job, ending: Ending) -> JobResult {

@@ -9,7 +9,7 @@
 //! - Only the loop itself notifies systemd's watchdog.
 
 use super::drill::Drill;
-use super::jobs::{BackupRequest, JobResult, Worker};
+use super::jobs::{self, BackupRequest, JobResult, Worker};
 use super::reload::{self, Accepted, Reload};
 use crate::config::CareConfig;
 use crate::context::Context;
@@ -89,7 +89,6 @@ pub struct Signals {
 /// A client that waits for a backup.
 struct Client {
     request: BackupRequest,
-    reads_kind: bool,
     answer: oneshot::Sender<Answer>,
 }
 
@@ -161,7 +160,7 @@ impl Daemon {
         AgentPages {
             metrics: self.context.metrics.clone(),
             shared: self.context.shared.clone(),
-            backups: self.context.backup_schedule(),
+            backups: self.context.backups.clone(),
             last_run_ms: self.last_run_ms.clone(),
         }
     }
@@ -329,13 +328,13 @@ impl Daemon {
         let PendingRequest { request, answer } = request;
         let ours = &self.context.config.vault.url;
         let (reply, event) = match request {
-            Request::Backup { vault, take_over, is_for_reclaim, reads_kind } if vault == *ours => {
+            Request::Backup { vault, take_over, is_for_reclaim } if vault == *ours => {
                 let request = match (take_over, is_for_reclaim) {
                     (true, _) => BackupRequest::TakeOver,
                     (false, true) => BackupRequest::Reclaim,
                     (false, false) => BackupRequest::Plain,
                 };
-                self.queued.push(Client { request, reads_kind, answer });
+                self.queued.push(Client { request, answer });
                 return Event::BackupRequested;
             }
             Request::Backup { vault, .. } => {
@@ -376,16 +375,6 @@ impl Daemon {
         event
     }
 
-    /// Answers every request that waited for the backup that has ended.
-    fn answer(&mut self, answer: &Answer) {
-        for client in self.in_backup.drain(..) {
-            let _ = client.answer.send(match answer.clone() {
-                Answer::FailedAs(_, reason) if !client.reads_kind => Answer::Failed(reason),
-                answer => answer,
-            });
-        }
-    }
-
     /// The time to the next moment that `cycle.rs` named, within limits.
     fn pause(&self) -> Duration {
         let until = self.until.map(|until| until.duration_since(self.context.env.clock.now()));
@@ -414,17 +403,12 @@ impl Daemon {
                 let reason = "it was stopped before the backup was complete".to_owned();
                 (Ending::Abandoned, Answer::Refused(reason))
             }
-            None => {
-                tracing::error!(%job, "A job panicked. Please report this with the log.");
-                self.context.metrics.failed("internal", "panic");
-                (
-                    Ending::Failed,
-                    Answer::Failed("it panicked; please report this with the log".to_owned()),
-                )
-            }
+            None => (Ending::Failed, Answer::Failed(jobs::record_panic(&self.context, job))),
         };
-        if job == Job::Backup {
-            self.answer(&answer);
+        if job == Job::Backup && !self.in_backup.is_empty() {
+            // A client may read the backup's alarms from the state file.
+            self.save_state();
+            self.in_backup.drain(..).for_each(|client| drop(client.answer.send(answer.clone())));
         }
         Event::Finished(job, ending)
     }
@@ -565,7 +549,7 @@ fn start(env: &Env, job: Job, mut worker: Worker) -> Running {
 pub struct AgentPages {
     metrics: Metrics,
     shared: Arc<Shared>,
-    backups: Schedule,
+    backups: Arc<Schedule>,
     last_run_ms: Arc<AtomicI64>,
 }
 

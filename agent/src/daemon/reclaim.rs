@@ -156,7 +156,9 @@ async fn run(
         let message = Request::backup(config.vault.url.clone(), request);
         match socket::ask_at(&config.state_directory, SOCKET, &message).await? {
             Answer::Backup(summary) => Ok((*summary).into()),
-            Answer::Failed(reason) | Answer::Refused(reason) => Err(reason.into()),
+            Answer::Failed(reason) | Answer::FailedAs(_, reason) | Answer::Refused(reason) => {
+                Err(reason.into())
+            }
             _ => Err("the agent took no backup".into()),
         }
     };

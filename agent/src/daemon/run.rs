@@ -22,7 +22,6 @@ use crate::vaults;
 use holdfast_policies::health;
 use holdfast_policies::outcome::Failure;
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -287,7 +286,7 @@ async fn run_once(
             let message = Request::backup(vault, request);
             let asking = socket::ask_at(&directory, socket::SOCKET, &message);
             return tokio::select! {
-                answer = asking => end_of(answer, &directory, error).await,
+                answer = asking => end_of(answer, error),
                 Some(()) = terminate.recv() => Err(AgentError::Interrupted(Job::Backup)),
             };
         }
@@ -329,18 +328,12 @@ async fn run_once(
     outcome
 }
 
-/// How the backup of the agent in `directory` has ended. `locked` is the error for an agent that
-/// accepts no requests.
-async fn end_of(
-    answer: Result<Answer, AskError>,
-    directory: &Path,
-    locked: StateError,
-) -> Result<RunEnd, AgentError> {
+/// How the backup of a running agent has ended. `locked` is the error for an agent that accepts no
+/// requests.
+fn end_of(answer: Result<Answer, AskError>, locked: StateError) -> Result<RunEnd, AgentError> {
     let failed = |kind, reason| Err(AgentError::Job { job: Job::Backup, reason, kind });
     match answer {
-        Ok(Answer::Backup(summary)) => {
-            Ok(RunEnd::Backup(Box::new(summary.into_report(directory).await)))
-        }
+        Ok(Answer::Backup(summary)) => Ok(RunEnd::Backup(Box::new((*summary).into()))),
         Ok(Answer::FailedAs(kind, reason)) => failed(kind, reason),
         Ok(Answer::Failed(reason)) => failed(Failure::Other, reason),
         Ok(Answer::Refused(reason)) => Err(AgentError::Refused(reason)),
@@ -426,7 +419,7 @@ async fn tend_stores(context: &Context, worker: &Worker, has_time: bool) -> Vec<
         super::care::examine_once(context).await;
     }
     let current = context.shared.lock();
-    let verdict = current.health().verdict(&context.backup_schedule(), context.env.clock.now());
+    let verdict = current.health().verdict(&context.backups, context.env.clock.now());
     let learned = verdict.problems.iter().filter(|found| current.state.learned.contains(found));
     [files, copies, locks, learned.map(ToString::to_string).collect()].concat()
 }

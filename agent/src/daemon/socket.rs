@@ -60,9 +60,6 @@ pub enum Request {
         /// Whether `reclaim` waits for it.
         #[serde(default, rename = "forReclaim", skip_serializing_if = "std::ops::Not::not")]
         is_for_reclaim: bool,
-        /// Whether the client reads [`Answer::FailedAs`]. A client of release 0.2.0 does not.
-        #[serde(default, rename = "withKind")]
-        reads_kind: bool,
     },
     /// A drill or a check has run; read its result from the vault and from its note.
     Drilled,
@@ -81,7 +78,6 @@ impl Request {
             vault,
             take_over: request == BackupRequest::TakeOver,
             is_for_reclaim: request == BackupRequest::Reclaim,
-            reads_kind: true,
         }
     }
 }
@@ -97,7 +93,7 @@ pub enum Answer {
     Checked(Report),
     /// The backup or the check failed, for this reason.
     Failed(String),
-    /// The backup failed, with this kind and reason. Clients of earlier releases get `Failed`.
+    /// The backup failed, with this kind and reason.
     FailedAs(Failure, String),
     /// There will be no backup, reload or check, for this reason.
     Refused(String),

@@ -1,15 +1,9 @@
 //! The short report of a completed backup that a running agent sends to `holdfast agent --once`.
 
 use crate::report::problems::{Alarm, Kind};
-use crate::report::state::AgentState;
 use crate::snapshot::{BackupReport, Cause, Shortfall};
 use holdfast_vault::proto::CatalogueEntry;
 use serde::{Deserialize, Serialize};
-use std::path::Path;
-use std::time::Duration;
-
-/// How often the state file is read, 50 ms apart. An agent writes it only after its answer.
-const STATE_READS: usize = 60;
 
 /// The main facts about a completed backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,56 +37,6 @@ pub struct BackupSummary {
     pub shortfalls: Option<Vec<Shortfall>>,
 }
 
-impl BackupSummary {
-    /// The report of the agent that has this state directory.
-    pub(super) async fn into_report(mut self, directory: &Path) -> BackupReport {
-        if self.shortfalls.is_none() && !(self.alarms.is_empty() && self.warnings.is_empty()) {
-            self.shortfalls = Some(self.judged_by(self.saved_state(directory).await.as_ref()));
-        }
-        self.into()
-    }
-
-    async fn saved_state(&self, directory: &Path) -> Option<AgentState> {
-        for _ in 0..STATE_READS {
-            let state = AgentState::load(directory).ok()?;
-            if state.snapshot.as_ref().is_some_and(|mark| mark.number >= self.snapshot) {
-                return Some(state);
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        None
-    }
-
-    /// Derives the shortfalls for an agent of an earlier release, which sends only texts. Each text
-    /// counts, unless the state file shows that it is not about this snapshot.
-    fn judged_by(&self, state: Option<&AgentState>) -> Vec<Shortfall> {
-        use Kind::{
-            ClockSkew, CorruptCluster, LockedFallbackChains, LogIncident, NewTimeline,
-            RecoveryKeyOnly,
-        };
-        let is_standing = |alarm: &Alarm| {
-            [
-                CorruptCluster,
-                NewTimeline,
-                LogIncident,
-                ClockSkew,
-                RecoveryKeyOnly,
-                LockedFallbackChains,
-            ]
-            .contains(&alarm.kind)
-        };
-        let alarms = self.alarms.iter().filter(|text| {
-            let mut known = state.iter().flat_map(|state| state.problems.alarms());
-            !known.any(|alarm| alarm.text == **text && is_standing(&alarm))
-        });
-        let is_of_backup = |text: &&String| {
-            state.is_none_or(|it| it.problems.causes(Kind::BackupWarning, "").contains(text))
-        };
-        let found = alarms.chain(self.warnings.iter().filter(is_of_backup));
-        found.map(|text| Cause::Unknown.because(text)).collect()
-    }
-}
-
 impl From<&BackupReport> for BackupSummary {
     fn from(report: &BackupReport) -> BackupSummary {
         let entry = &report.entry;
@@ -115,6 +59,10 @@ impl From<&BackupReport> for BackupSummary {
 
 impl From<BackupSummary> for BackupReport {
     fn from(summary: BackupSummary) -> BackupReport {
+        // Without a judgement, each text counts.
+        let texts = summary.alarms.iter().chain(&summary.warnings);
+        let unjudged = || texts.map(|text| Cause::Unknown.because(text)).collect();
+        let shortfalls = summary.shortfalls.unwrap_or_else(unjudged);
         BackupReport {
             entry: CatalogueEntry {
                 number: summary.snapshot,
@@ -125,16 +73,13 @@ impl From<BackupSummary> for BackupReport {
                 ..CatalogueEntry::default()
             },
             stored: summary.stored,
-            whole: false,
-            is_confirmed: false,
             stream_bytes: summary.stream_bytes,
             endpoint: summary.endpoint,
             hash_equal: summary.hash_equal,
             alarms: summary.alarms.into_iter().map(|text| Alarm::new(Kind::Other, text)).collect(),
             warnings: summary.warnings,
-            shortfalls: summary.shortfalls.unwrap_or_default(),
-            verdicts: Vec::new(),
-            lost: Vec::new(),
+            shortfalls,
+            ..BackupReport::default()
         }
     }
 }
@@ -145,18 +90,12 @@ mod tests {
     use holdfast_policies::outcome::Weight;
 
     #[test]
-    fn the_texts_of_an_earlier_release_count_unless_its_state_clears_them() {
+    fn each_text_of_a_summary_without_shortfalls_counts() {
         let sent = r#"{"snapshot":2,"revision":9,"records":1,"liveBytes":1,"uploadedBytes":1,
             "stored":true,"endpoint":"a","streamBytes":1,"hashEqual":true,
             "alarms":["restored","lacks records"],"warnings":["no quorum","prune failed"]}"#;
         let summary: BackupSummary = serde_json::from_str(sent).unwrap();
-        let alarms = [(Kind::NewTimeline, "restored"), (Kind::DamagedMember, "lacks records")];
-        let mut state = AgentState::default();
-        state.problems.replace(|_| true, alarms.map(|(kind, text)| Alarm::new(kind, text)));
-        state.problems.set(Kind::BackupWarning, "", ["no quorum".to_owned()]);
-        let texts = |state| Vec::from_iter(summary.judged_by(state).into_iter().map(|it| it.text));
-        assert_eq!(texts(Some(&state)), ["lacks records", "no quorum"]);
-        assert_eq!(texts(None).len(), 4);
+        assert_eq!(BackupReport::from(summary).shortfalls.len(), 4);
     }
 
     #[test]

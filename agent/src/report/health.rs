@@ -1,5 +1,5 @@
 //! The agent's state as observations, and the verdict on them as `/healthz`, the hooks and the
-//! metrics show it. A process that has just started gets two scheduled backups for its first one.
+//! metrics show it. A new agent gets two scheduled backups for its first one.
 
 use crate::report::problems::{Class, Kind, Source};
 use crate::report::state::AgentState;
@@ -20,8 +20,6 @@ pub(crate) const BACKUP_ALLOWANCE: SignedDuration = SignedDuration::from_mins(10
 pub struct Health<'a> {
     /// Alarms, the last backup, the last drill, warnings.
     pub state: &'a AgentState,
-    /// When the process started.
-    pub started: Timestamp,
     /// One message for each damaged object that the newest snapshot needs.
     pub damaged: &'a [String],
 }
@@ -93,7 +91,7 @@ impl Health<'_> {
         let mut add = |check, text: String| {
             all.push(Observation::failed(check, Subject::Agent(state.agent_id), text));
         };
-        if is_overdue(self.last_backup().unwrap_or(self.started), backups, now) {
+        if is_overdue(self.last_backup().or(self.waiting_since()).unwrap_or(now), backups, now) {
             add(Check::Schedule, self.describe_last_backup(true));
         } else if state.failures > 0 {
             add(Check::LastBackup, self.describe_failures());
@@ -186,17 +184,20 @@ impl Health<'_> {
         self.state.run_history().last_backup
     }
 
+    /// When the first process in this state directory started, until a backup is complete.
+    fn waiting_since(&self) -> Option<Timestamp> {
+        Timestamp::from_millisecond(self.state.waiting_since_ms).ok().filter(|at| !at.is_zero())
+    }
+
     fn describe_last_backup(&self, late: bool) -> String {
         let error = match self.state.last_error.as_str() {
             "" => String::new(),
             error => format!("; {} attempts failed, the last: {error}", self.state.failures),
         };
-        match self.last_backup() {
-            Some(last) => format!("the last completed round began {last}{error}"),
-            None if late => {
-                format!("no round was completed since the start at {}{error}", self.started)
-            }
-            None => format!("waiting for the first round{error}"),
+        match (self.last_backup(), self.waiting_since().filter(|_| late)) {
+            (Some(last), _) => format!("the last completed backup began {last}{error}"),
+            (None, Some(first)) => format!("no backup was completed since {first}{error}"),
+            (None, None) => format!("waiting for the first backup{error}"),
         }
     }
 }
@@ -277,14 +278,15 @@ mod tests {
         Some(DrillFailure { level, reason, ..DrillFailure::default() })
     }
 
-    /// Evaluates a state of a process that started at this minute.
+    /// Evaluates a state of an agent that first started at this minute.
     fn evaluate(
         state: &AgentState,
         damaged: &[String],
         started: i64,
         minutes: i64,
     ) -> HealthReport {
-        Health { state, started: at(started), damaged }.evaluate(&hourly(), at(minutes))
+        let state = &AgentState { waiting_since_ms: at(started).as_millisecond(), ..state.clone() };
+        Health { state, damaged }.evaluate(&hourly(), at(minutes))
     }
 
     #[test]
@@ -337,7 +339,7 @@ mod tests {
             evaluate(state, damaged, 0, minutes).page()
         };
         let last = at(0);
-        assert_eq!(page(&state, &[], 1), format!("ok: the last completed round began {last}\n"));
+        assert_eq!(page(&state, &[], 1), format!("ok: the last completed backup began {last}\n"));
         state.problems.set(Kind::BackupWarning, "", ["the clocks are 5m apart".into()]);
         let warned = page(&state, &[], 1);
         assert!(
@@ -353,7 +355,7 @@ mod tests {
                  also: damaged: object ab: gone\n\
                  also: damaged: object cd: rotten\n\
                  also: the last drill failed: it could not be done: no etcd\n\
-                 also: the last completed round began {last}\n\
+                 also: the last completed backup began {last}\n\
                  warning: the clocks are 5m apart\n"
             )
         );
@@ -363,7 +365,7 @@ mod tests {
     fn hooks_report_failed_backups_before_the_recovery_point_is_old() {
         let mut state = completed(0);
         let reported = |state: &AgentState, minutes, after| {
-            let health = Health { state, started: at(0), damaged: &[] };
+            let health = Health { state, damaged: &[] };
             let report = health.evaluate(&hourly(), at(minutes));
             let problems = health.problems_for_hooks(&report, after);
             problems.into_iter().map(|problem| problem.text).collect::<Vec<_>>()
@@ -377,6 +379,6 @@ mod tests {
             reported(&state, 1, 2),
             ["the last 2 backups failed; the latest error: no route"]
         );
-        assert_eq!(reported(&state, 1_000, 2).len(), 1, "late rounds are one problem");
+        assert_eq!(reported(&state, 1_000, 2).len(), 1, "late backups are one problem");
     }
 }

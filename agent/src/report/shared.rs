@@ -67,8 +67,6 @@ pub struct CurrentState {
     pub state: AgentState,
     /// The state as it was last written to the state file; `None`: not written yet.
     pub saved: Option<AgentState>,
-    /// When the process started.
-    pub started: Timestamp,
     pub(crate) seen: Seen,
     pub(crate) nodes: KnownNodes,
     /// Why the last backup was not compared with a second member. This fails no health check.
@@ -171,18 +169,17 @@ impl CurrentState {
 
     /// The state as `/healthz` evaluates it.
     pub fn health(&self) -> Health<'_> {
-        Health { state: &self.state, started: self.started, damaged: &self.damaged }
+        Health { state: &self.state, damaged: &self.damaged }
     }
 }
 
 impl Shared {
     /// With a state that was read from the state file.
     pub fn new(state: AgentState, clock: WallClock) -> Shared {
-        let started = clock.now();
         let damaged = damage::unrepaired_messages(&state.damaged);
         let known = state.learned.iter().filter(|found| found.check == Check::ControlPlane);
         let seen = Seen { control_plane: known.cloned().collect(), ..Seen::default() };
-        let current = CurrentState { state, started, damaged, seen, ..CurrentState::default() };
+        let current = CurrentState { state, damaged, seen, ..CurrentState::default() };
         Shared { current: Mutex::new(current), clock, ..Shared::default() }
     }
 

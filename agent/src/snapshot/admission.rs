@@ -116,7 +116,7 @@ impl Backup<'_> {
     fn agent(&self, vault: &Vault) -> Agent {
         let newest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
         let left = self.link.incident().and_then(|open| open.left_timeline);
-        let (backups, now) = (self.context.backup_schedule(), self.context.env.clock.now());
+        let (backups, now) = (&self.context.backups, self.context.env.clock.now());
         Agent {
             takes_over: self.takes_over,
             is_for_reclaim: self.is_for_reclaim,
@@ -125,7 +125,7 @@ impl Backup<'_> {
             is_undecided: self.link.role() == Role::Undecided,
             has_rival: self.link.has_rival(),
             has_left_timeline: left == Some(newest.timeline_id),
-            is_on_schedule: keeps_schedule(newest.taken_ms, &backups, now),
+            is_on_schedule: keeps_schedule(newest.taken_ms, backups, now),
         }
     }
 
@@ -245,7 +245,8 @@ impl Backup<'_> {
         match doubt {
             None => {}
             Some(Doubt::Unproven(text)) => {
-                self.context.shared.lock().not_compared.get_or_insert(text);
+                let known = &mut self.context.shared.lock().not_compared;
+                *known = Some(Vec::from_iter(known.take().into_iter().chain([text])).join("; "));
             }
             Some(Doubt::Unreadable(text)) => self.keep_suspicion(text),
             Some(Doubt::Loss(number, alarm)) => {

@@ -40,6 +40,7 @@ impl Backup<'_> {
         let (first, lost) =
             (summary.as_ref().map(|one| one.number), summary.as_ref().map(lost_objects));
         if let Some(summary) = &summary {
+            self.first_commit.get_or_init(|| summary.number);
             hash_equal = raise_alarms(&taken.client, taken, summary, &mut alarms).await;
             verdicts = self.decide_contested(vault, (taken, &agreement.voters), summary).await;
         }
@@ -69,7 +70,7 @@ impl Backup<'_> {
         let facts = match &summary {
             Some(_) => taken.content.source().facts(),
             // Another agent has stored this snapshot, and verifies it itself.
-            None => vault.facts(&entry).await.unwrap_or_default(),
+            None => vault.facts(&entry).await?,
         };
         let findings = summary.as_ref().map_or(&[][..], |summary| &summary.findings);
         let is_undecided = undecided.is_some();

@@ -217,5 +217,5 @@ fn is_due(context: &Context, role: Role) -> bool {
     role == Role::Active
         || current.state.problems.has(Kind::StoreUnreachable)
         || role == Role::Undecided && !current.has_other_writer(now)
-        || !current.health().evaluate(&context.backup_schedule(), now).ok
+        || !current.health().evaluate(&context.backups, now).ok
 }

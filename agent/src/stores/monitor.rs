@@ -34,7 +34,7 @@ const GAP_ADVICE: &str =
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
     Sound,
-    /// The store or the KMS is away. Whoever writes to it reports that.
+    /// The store or the KMS has failed, so the check could not be completed.
     Unknown,
     Problem(String),
 }
@@ -51,6 +51,8 @@ pub(super) struct Monitor<'a> {
     recovery_key: Attempts<'a>,
     /// A running agent has the chain in memory, so only its next start would fail.
     gap: Attempts<'a>,
+    /// The store answers, but keeps failing requests of the check. That shows no loss.
+    reading: Attempts<'a>,
     window: Window,
     has_just_repaired: bool,
     pause: Duration,
@@ -100,7 +102,10 @@ impl<'a> Monitor<'a> {
         let due = Instant::now() + interval(context);
         let recovery_key = context.attempts(Kind::RecoveryKey, "");
         let gap = context.attempts(Kind::ChainGap, "");
+        let replica = store_number.checked_sub(1).map(|at| &context.config.vault.replicas[at]);
+        let reading = context.attempts(Kind::StoreCheck, replica.map_or("the vault", |url| url));
         Monitor {
+            reading,
             context,
             store_number,
             log: None,
@@ -120,8 +125,15 @@ impl<'a> Monitor<'a> {
         let verdict = match self.look(newest).await {
             Ok(verdict) => verdict,
             Err(error) if self.is_outage(&error).await => Verdict::Unknown,
+            Err(error) if error.of_store().is_some_and(StoreError::is_temporary) => {
+                self.reading.note(&error.to_string());
+                Verdict::Unknown
+            }
             Err(error) => Verdict::Problem(error.to_string()),
         };
+        if verdict != Verdict::Unknown {
+            self.reading.succeeded();
+        }
         let usual = interval(self.context);
         let has_passed =
             verdict == Verdict::Sound && self.gap.lasted().is_zero() && !self.window.has_failed();
@@ -279,7 +291,8 @@ fn lacks_end(vault: &Vault, found: &Restorable, (own, wanted): (u64, i64)) -> Op
 /// Watches the vault's own store, and asks for a backup when it has lost something. Never ends.
 pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
     let (mut monitor, mut commits) = (Monitor::new(context, 0), context.vault.commits());
-    let kinds = [Kind::VaultLoss, Kind::ChainGap, Kind::RecoveryKey, Kind::Shortfall];
+    let kinds =
+        [Kind::VaultLoss, Kind::StoreCheck, Kind::ChainGap, Kind::RecoveryKey, Kind::Shortfall];
     let has_problem = || kinds.iter().any(|kind| context.has_problem(*kind));
     if has_problem() {
         monitor.due = Instant::now();

@@ -244,7 +244,7 @@ fn is_of_log(chain: &Chain, name: &str) -> bool {
 /// How old a snapshot may get by this agent's schedule.
 fn snapshot_age_ms(context: &Context) -> Option<i64> {
     let now = context.env.clock.now();
-    let overdue = crate::report::health::overdue_at(now, &context.backup_schedule())?;
+    let overdue = crate::report::health::overdue_at(now, &context.backups)?;
     Some(overdue.as_millisecond() - now.as_millisecond())
 }
 

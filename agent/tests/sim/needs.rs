@@ -1,6 +1,6 @@
 //! Which faults excuse a duty that has stopped, or explain a problem. Pure.
 
-use super::schedule::{CALM, END, Fault, Outage, REPLICA, Schedule, Step, VAULT};
+use super::schedule::{CALM, END, Fault, REPLICA, Schedule, Step, VAULT};
 use holdfast_agent::report::problems::Kind;
 
 /// When a person looks at two histories that compete.
@@ -25,13 +25,12 @@ fn explanation(fault: Fault, kind: Kind, node: usize) -> Option<u64> {
         // The log has a gap until the next backup.
         Kind::VaultLoss | Kind::ReplicaLoss if fault == Fault::Compact => (true, NEXT_BACKUP),
         Kind::LogUpload => (is_down(VAULT), RESUMES),
-        // A store that answers only some requests looks damaged.
-        Kind::VaultLoss => (fault.outage(VAULT, node) == Some(Outage::Flaky), RESUMES),
+        Kind::StoreCheck => (is_down(VAULT) || is_down(REPLICA), RESUMES),
         Kind::LogWatch => (is_etcd, RESUMES),
         Kind::LogChain | Kind::LogStart => (is_vault, RESUMES),
         Kind::LogTakeover | Kind::LogLag => (is_vault || is_etcd, RESUMES),
         Kind::ReplicaCopy => (is_vault || is_down(REPLICA), RESUMES),
-        Kind::ReplicaLog | Kind::ReplicaLoss => (is_down(VAULT) || is_down(REPLICA), RESUMES),
+        Kind::ReplicaLog => (is_down(VAULT) || is_down(REPLICA), RESUMES),
         Kind::ClockSkew => (is_clock, NEXT_BACKUP),
         Kind::BackupFailed => (is_vault || is_etcd || is_clock, RESUMES),
         Kind::Overdue => (is_clock || is_vault || is_etcd || fault.stops().is_some(), NEXT_BACKUP),

@@ -144,8 +144,7 @@ impl<'a> World<'a> {
     fn take_over(&self) {
         let (vault, directory) =
             (ADDRESSES[VAULT].into(), self.nodes[0].state_directory().to_owned());
-        let request =
-            Request::Backup { vault, take_over: true, is_for_reclaim: false, reads_kind: true };
+        let request = Request::Backup { vault, take_over: true, is_for_reclaim: false };
         tracing::error!("TAKE-OVER");
         tokio::spawn(async move { socket::ask(&directory, &request).await });
     }

@@ -74,7 +74,7 @@ async fn agent_reports_to_systemd_and_serves_its_pages() {
 
     let (status, reason) = agent.page("/healthz").unwrap();
     assert_eq!(status, 200, "{reason}");
-    assert!(reason.contains("the last completed round began"), "{reason}");
+    assert!(reason.contains("the last completed backup began"), "{reason}");
     assert_eq!(agent.page("/livez").unwrap().0, 200);
     assert_eq!(agent.page("/secrets").unwrap().0, 404);
     let (status, page) = agent.page("/metrics").unwrap();

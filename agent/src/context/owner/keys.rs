@@ -53,7 +53,7 @@ impl VaultOwner {
         let in_use = Vec::from_iter(
             in_use.flat_map(|sealing_key| SealingKeyId::from_bytes(&sealing_key.id)),
         );
-        // A seed that another thread has added meanwhile may be newer than this head.
+        // A key that another thread has added meanwhile may be newer than this head.
         let is_new = |id: &SealingKeyId| held.data(id).is_none() && held.index(id).is_none();
         self.held().data_keys.retain(|id| in_use.contains(id) || is_new(id));
         if let Some(key) = self.note_first_key(&repair, is_first_in_file) {
@@ -108,8 +108,8 @@ impl VaultOwner {
         Err(OpenError::Keys { path, reason })
     }
 
-    /// Fails if the key file no longer has the key under which `vault` wraps its seeds. `true`:
-    /// that key is still the first.
+    /// Fails if the key file no longer has the key under which `vault` wraps its data keys.
+    /// `true`: that key is still the first.
     fn check_key_file(&self, vault: &Vault) -> Result<bool, OpenError> {
         let files = vaults::key_files(&self.config.vault);
         let used = vault.access().providers().first_name();

@@ -141,12 +141,12 @@ impl Worker {
         if has_problems || self.request.is_some() || !waits {
             return None;
         }
-        let (backups, now) = (self.context.backup_schedule(), self.context.env.clock.now());
+        let (backups, now) = (&self.context.backups, self.context.env.clock.now());
         let entry = vault
             .chain()
             .catalogue()
             .latest()
-            .filter(|entry| keeps_schedule(entry.taken_ms, &backups, now))
+            .filter(|entry| keeps_schedule(entry.taken_ms, backups, now))
             .cloned();
         entry.map(|entry| BackupReport { entry, ..BackupReport::default() })
     }

@@ -111,6 +111,13 @@ impl FallbackChains {
             (Ok(chains), _) => chains,
             (Err(error), None) => return tracing::warn!(%error, "Cannot look for fallback chains."),
             (Err(error), Some(backup)) => {
+                // What an earlier process has found stands until a check says otherwise.
+                if self.alarms().next().is_none() {
+                    let kinds = [Kind::NewTimeline, Kind::LockedFallbackChains];
+                    let problems = &context.shared.lock().state.problems;
+                    let standing = problems.alarms().filter(|alarm| kinds.contains(&alarm.kind));
+                    backup.report.alarms.extend(standing);
+                }
                 let text = format!("the fallback chains cannot be listed: {error}");
                 return backup.report.warnings.push(text);
             }

@@ -231,7 +231,7 @@ impl Worker {
     /// that says which one, where, and for how long.
     async fn keep_in_spool(&mut self, now_ms: i64) -> Result<String, BackupError> {
         let context = self.context.clone();
-        let backups = context.backup_schedule();
+        let backups = &context.backups;
         let next = |waiting: &MemberSnapshot| {
             let taken = Timestamp::from_millisecond(waiting.taken_ms()).ok();
             taken.and_then(|taken| backups.next_after(taken))

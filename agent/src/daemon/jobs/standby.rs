@@ -31,8 +31,8 @@ impl Worker {
             return false;
         };
         let hint = vault.store().head(&vault.access().names().hint()).await;
-        let (backups, now) = (self.context.backup_schedule(), self.context.env.clock.now());
-        hint.is_ok_and(|hint| keeps_schedule(hint.modified_ms, &backups, now))
+        let (backups, now) = (&self.context.backups, self.context.env.clock.now());
+        hint.is_ok_and(|hint| keeps_schedule(hint.modified_ms, backups, now))
     }
 
     /// How the scheduled drill ends if it is left to another agent. An agent's first drill proves

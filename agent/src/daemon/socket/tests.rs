@@ -7,12 +7,7 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
 fn backup(vault: &str) -> Request {
-    Request::Backup {
-        vault: vault.to_owned(),
-        take_over: false,
-        is_for_reclaim: false,
-        reads_kind: false,
-    }
+    Request::Backup { vault: vault.to_owned(), take_over: false, is_for_reclaim: false }
 }
 
 /// An agent that refuses every backup with the vault's name.

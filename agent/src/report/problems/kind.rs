@@ -120,6 +120,8 @@ kinds! {
     LogLag "log_lag" => Duty("the revision log is overdue"),
     /// The vault has lost something that its newest state needs, or the keys do not open that.
     VaultLoss "vault_loss" => Duty("the vault cannot restore its newest state"),
+    /// A store answers, but keeps failing the requests that check what it can restore.
+    StoreCheck "store_check" => Duty("cannot check what {} can restore"),
     /// A commit, a ledger or a page of the catalogue is lost.
     ChainGap "chain_gap" => Duty("the vault has lost a part of its chain"),
     /// The recovery key does not open everything.
