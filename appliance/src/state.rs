@@ -341,15 +341,14 @@ impl Data {
     pub(crate) fn candidate(&self, name: &str) -> Candidate {
         let position = choice::Position::new(self.revision, self.applied_index);
         let mut candidate = Candidate::new(Holder::Member, name, position);
-        candidate.quality = if self.is_partial { Quality::Partial } else { Quality::Exact };
-        candidate.unconfirmed =
-            self.unconfirmed.map(|(revision, index)| choice::Position::new(revision, index));
+        // Elections and leases may have raised its index beyond that of the users that it lacks.
+        if self.is_partial || self.lacks_users {
+            candidate.quality = Quality::Partial;
+        }
+        let end = self.unconfirmed.filter(|_| !self.lacks_users);
+        candidate.unconfirmed = end.map(|(revision, index)| choice::Position::new(revision, index));
         candidate.bound = choice::Position::new(self.bound.0.max(self.revision), self.bound.1);
         candidate.last_entry = self.last_entry;
-        if self.lacks_users {
-            // Elections and leases may have raised its index beyond the vault's.
-            (candidate.position.raft_index, candidate.unconfirmed) = (0, None);
-        }
         candidate
     }
 

@@ -62,6 +62,24 @@ fn a_doubt_about_the_vault_counts_unless_a_survivor_is_beyond_it() {
 }
 
 #[test]
+fn a_survivor_without_the_vaults_users_is_not_chosen() {
+    for (lacks_users, end, expected) in
+        [(false, 50, "source: Survivor"), (true, 50, "source: Vault"), (true, 51, "Choose:")]
+    {
+        check(expected, |own, vault| {
+            vault.raft_index = 70;
+            own.disk = Disk::Holds(Data {
+                applied_index: 80,
+                unconfirmed: Some((end, 81)),
+                bound: (end, 0),
+                lacks_users,
+                ..holds(7, 50).into_data().unwrap()
+            });
+        });
+    }
+}
+
+#[test]
 fn volumes_and_vault_must_belong_together() {
     check("source: Vault", |_, _| {});
     check("belongs to another cluster", |_, vault| vault.installation = None);
