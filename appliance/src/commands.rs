@@ -10,7 +10,7 @@ use crate::backups::Backups;
 use crate::context::{Context, describe};
 use crate::decide::{Step, View, decide};
 use crate::state::{Data, Disk, Order, Promise, Record, Server, Source};
-use crate::{join, seed, sidecar, survey, volume};
+use crate::{founder, join, sidecar, survey, volume};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use holdfast_agent::daemon::socket::{
     self, Answer, AskError, Listener, MEMBER_SOCKET, PendingRequest,
@@ -203,7 +203,7 @@ async fn recover(
         outcome.extend(backups.newer_before(&context.settings, time_ms).await?);
     }
     if view.serving().next().is_none() {
-        seed::check_no_rival(&context.settings, &mut backups, false).await?;
+        founder::check_no_rival(&context.settings, &mut backups, false).await?;
     }
     let earlier = view.order().map(|(_, order)| order);
     lost.extend(earlier.iter().flat_map(|order| order.lost.clone()));

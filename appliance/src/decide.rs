@@ -66,7 +66,7 @@ pub(crate) enum Step {
     /// Compares the data with the vault.
     Compare,
     /// Begins a new cluster.
-    Seed(Seeding),
+    Found(Foundation),
 }
 
 /// The details of [`Step::Join`].
@@ -80,9 +80,9 @@ pub(crate) struct Joining {
     pub(crate) absent: Vec<u64>,
 }
 
-/// The details of [`Step::Seed`].
+/// The details of [`Step::Found`].
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Seeding {
+pub(crate) struct Foundation {
     pub(crate) source: Source,
     /// Whether a person has chosen the source.
     pub(crate) is_chosen: bool,
@@ -261,7 +261,7 @@ impl Confirmation {
     /// Whether the step may be taken now. Every survey must pass through here.
     pub(crate) fn allows(&mut self, view: &View, step: &Step) -> bool {
         let before = self.0.take();
-        if !matches!(step, Step::Promise(_) | Step::Seed(_) | Step::Retire(floor::HIDDEN)) {
+        if !matches!(step, Step::Promise(_) | Step::Found(_) | Step::Retire(floor::HIDDEN)) {
             return true;
         }
         let basis = |member: &MemberState| {

@@ -9,10 +9,10 @@
 //!
 //! Members only read each other's `state`. A recovery goes like this:
 //! 1. All answer and the quorum is lost, so each promises never to start its data again.
-//! 2. Each compares its data with the vault. From the results all choose the same seed.
-//! 3. The seed builds a new cluster, and commits its first snapshot together with its claim. That
-//!    succeeds only if the vault still has the timeline that the promises name.
-//! 4. The seed starts, and the others join it.
+//! 2. Each compares its data with the vault. From the results all choose the same founder.
+//! 3. The founder builds a new cluster, and commits its first snapshot together with its claim.
+//!    That succeeds only if the vault still has the timeline that the promises name.
+//! 4. The founder starts, and the others join it.
 //!
 //! No step is resumed after a crash. Before the commit nothing has changed, and after it the vault
 //! has all that the next attempt needs.
@@ -23,11 +23,11 @@ pub mod commands;
 mod comparison;
 mod context;
 mod decide;
+mod founder;
 mod history;
 mod join;
 mod member;
 mod process;
-mod seed;
 mod server;
 mod settings;
 mod sidecar;

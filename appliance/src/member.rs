@@ -14,7 +14,7 @@ use crate::state::{
     Comparison, Data, Disk, MemberState, Promise, Record, Server, Source, Start, VERSION,
 };
 use crate::status::{Phase, Status};
-use crate::{authentication, commands, comparison, history, seed, server, survey, volume};
+use crate::{authentication, commands, comparison, founder, history, server, survey, volume};
 use anyhow::{Context as _, bail, ensure};
 use holdfast_agent::log::upload_spool;
 use holdfast_agent::stop::Stop;
@@ -239,7 +239,7 @@ impl Member {
                         format!("cannot go on, and will try again: {}", describe(&error));
                     if volume::is_crowded(&context.settings) {
                         text.push_str(". `holdfast member clean` makes room");
-                    } else if matches!(self.step, Some(Step::Compare | Step::Seed(_))) {
+                    } else if matches!(self.step, Some(Step::Compare | Step::Found(_))) {
                         text = format!("{text}. {IF_DAMAGED}");
                     }
                     context.status.announce(Phase::Failing, text);
@@ -323,11 +323,11 @@ impl Member {
             Step::Compare => {
                 self.compare(view).await.or_else(|error| self.skip_comparison(view, error))?;
             }
-            Step::Seed(seeding) => {
+            Step::Found(foundation) => {
                 // A failure may have changed the files, or may come from a change in them.
-                let seeded = seed::seed(&context, &view.own, seeding).await;
+                let founded = founder::found(&context, &view.own, foundation).await;
                 status.update(|current| current.state.compared_with = None);
-                seeded.or_else(|error| volume::place(&context.settings).and(Err(error)))?;
+                founded.or_else(|error| volume::place(&context.settings).and(Err(error)))?;
             }
         }
         Ok(ControlFlow::Continue(()))

@@ -83,8 +83,8 @@ pub(crate) async fn add_vault(context: &Context, view: &mut View) {
     context.status.update(|current| current.state.floor = floor);
     view.vault = Some(Ok(state.clone()));
     add_members(context, view).await;
-    // Replicas can be slow, so only the seed asks them.
-    if matches!(decide(view), Step::Seed(seeding) if !seeding.is_chosen) {
+    // Replicas can be slow, so only the founder asks them.
+    if matches!(decide(view), Step::Found(foundation) if !foundation.is_chosen) {
         view.vault = Some(in_time(backups.complete(&context.settings, state)).await);
     }
 }

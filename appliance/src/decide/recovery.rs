@@ -1,7 +1,7 @@
 //! The decision without a quorum. [`choice`] chooses between the survivors and the vault; this
 //! adds who must have answered, whose vault it is, and who acts.
 
-use super::{IF_DAMAGED, Seeding, Step, VaultState, View, floor, wrong_volume};
+use super::{Foundation, IF_DAMAGED, Step, VaultState, View, floor, wrong_volume};
 use crate::state::{Disk, MemberState, Server, Source};
 use holdfast_policies::choice::{self, Candidate, Holder, Position, Quality};
 use std::cmp::Reverse;
@@ -21,7 +21,7 @@ const CHOICES: &str = "Choose: `holdfast member recover --survivor` continues fr
      which you run it; `holdfast member recover --restore` takes the vault's state";
 
 pub(super) fn decide(view: &View) -> Step {
-    seeding(view).map_or_else(|step| *step, Step::Seed)
+    foundation(view).map_or_else(|step| *step, Step::Found)
 }
 
 /// A check gives the step that has to come first.
@@ -35,7 +35,7 @@ fn ask<T>(text: impl Into<String>) -> Checked<T> {
     Err(Step::Ask(text.into()).into())
 }
 
-fn seeding(view: &View) -> Checked<Seeding> {
+fn foundation(view: &View) -> Checked<Foundation> {
     let order = view.order();
     let chosen = order.map(|(member, order)| (member, order.source));
     let chosen = chosen.filter(|(_, source)| *source != Source::Newest);
@@ -61,14 +61,14 @@ fn seeding(view: &View) -> Checked<Seeding> {
         );
     }
     check_promises(view, vault)?;
-    let (seed, source) = chosen.map_or_else(|| choose(view, vault), Ok)?;
-    if seed.name != view.own.name {
-        return wait(format!("{} to begin the new cluster", seed.name));
+    let (founder, source) = chosen.map_or_else(|| choose(view, vault), Ok)?;
+    if founder.name != view.own.name {
+        return wait(format!("{} to begin the new cluster", founder.name));
     }
     let revisions = view.members().filter_map(MemberState::data);
     let revisions = revisions.map(|data| data.unconfirmed.map_or(data.revision, |end| end.0));
-    let own = seed.data().map(|data| data.candidate(&seed.name));
-    Ok(Seeding {
+    let own = founder.data().map(|data| data.candidate(&founder.name));
+    Ok(Foundation {
         source,
         is_chosen: chosen.is_some(),
         accepts_partial: order.is_some_and(|(_, order)| order.accepts_partial),
@@ -203,7 +203,7 @@ fn check_promises(view: &View, vault: &VaultState) -> Checked {
     }
 }
 
-/// The seed and its source, when no member's data can change any more.
+/// The founder and its source, when no member's data can change any more.
 fn choose<'a>(view: &'a View, vault: &VaultState) -> Checked<(&'a MemberState, Source)> {
     let newest = Some((vault.timeline.clone(), vault.revision));
     if view.own.compared_with != newest {

@@ -144,9 +144,9 @@ fn take_random_steps(world: &mut World, random: &mut Random, extras: Extras) -> 
     // One member may be much slower than the others, and so may its store.
     let (slow, length) = (random.below(count * 2), [2, 15, 60][random.below(3)] * count);
     for _ in 0..random.below(length) {
-        // Faults are likelier while a seed or a learner changes its files.
+        // Faults are likelier while a founder or a learner changes its files.
         if world.nodes.iter().any(|node| {
-            matches!(node.progress, Progress::Replacing(..) | Progress::Decided(Step::Seed(_)))
+            matches!(node.progress, Progress::Replacing(..) | Progress::Decided(Step::Found(_)))
         }) && random.below(6 * count) == 0
         {
             fault(world, random, extras);

@@ -5,7 +5,7 @@ use super::raft::{Change, Log, auth_revision, users, values};
 use super::world::{Flaw, IS_TRACED, SITE, World};
 use crate::decide::tests::member;
 use crate::decide::{
-    History, Joining, OwnUsers, Seeding, Silence, Step, StoredUsers, Unproven, VaultState, View,
+    Foundation, History, Joining, OwnUsers, Silence, Step, StoredUsers, Unproven, VaultState, View,
     decide,
 };
 use crate::state::{
@@ -232,8 +232,8 @@ impl World {
             }
             Step::Join(joining) => return Ok(self.join(index, &joining)),
             Step::Compare if reaches_store => self.compare_with_vault(index),
-            Step::Seed(seeding) if reaches_store => return self.seed(index, &seeding),
-            Step::Compare | Step::Seed(_) | Step::ReadVault | Step::Idle => {}
+            Step::Found(foundation) if reaches_store => return self.found(index, &foundation),
+            Step::Compare | Step::Found(_) | Step::ReadVault | Step::Idle => {}
         }
         Ok(Progress::Idle)
     }
@@ -424,15 +424,15 @@ impl World {
         }
     }
 
-    fn seed(&mut self, index: usize, seeding: &Seeding) -> Result<Progress, String> {
-        if seeding.vault != (self.vault.timeline.clone(), self.vault.revision)
+    fn found(&mut self, index: usize, foundation: &Foundation) -> Result<Progress, String> {
+        if foundation.vault != (self.vault.timeline.clone(), self.vault.revision)
             && self.flaw != Some(Flaw::NoClaim)
         {
             self.count("lost the race for the claim");
             return Ok(Progress::Idle);
         }
         if self.lives_elsewhere(index) {
-            if seeding.is_stranger && self.flaw != Some(Flaw::IdleIsDead) {
+            if foundation.is_stranger && self.flaw != Some(Flaw::IdleIsDead) {
                 self.count("refused a twin");
                 return Ok(Progress::Idle);
             }
@@ -440,10 +440,10 @@ impl World {
         }
         let (own, old) = (self.nodes[index].state.clone(), self.vault.cluster_id);
         let log = &self.nodes[index].log;
-        let (event, writes) = match (seeding.source, own.data()) {
+        let (event, writes) = match (foundation.source, own.data()) {
             (Source::Survivor, Some(data)) if self.flaw != Some(Flaw::NoSurvivor) => {
                 let entries =
-                    if seeding.keeps_unconfirmed { &log.entries } else { log.committed() };
+                    if foundation.keeps_unconfirmed { &log.entries } else { log.committed() };
                 ("continued a survivor", self.history(data.cluster_id, entries))
             }
             (Source::Revision(_), _) => ("went back", Vec::new()),
@@ -451,25 +451,25 @@ impl World {
             _ => ("founded", Vec::new()),
         };
         self.count(event);
-        if !seeding.is_chosen {
-            let survivor = own.data().filter(|_| seeding.source == Source::Survivor);
+        if !foundation.is_chosen {
+            let survivor = own.data().filter(|_| foundation.source == Source::Survivor);
             self.check_writes(
                 index,
                 &writes,
-                survivor.map_or(seeding.vault.1, |data| data.end().revision),
+                survivor.map_or(foundation.vault.1, |data| data.end().revision),
             )?;
         }
         let elsewhere = self.site(if index < SITE { SITE } else { 0 });
         let held = elsewhere.filter_map(|other| Some(self.nodes[other].state.data()?.cluster_id));
         self.given_up.extend(Vec::from_iter(held));
         let (cluster_id, entry) = (self.new_id(), self.entry(index, false));
-        let revision = seeding.highest_revision.max(seeding.vault.1) + 1_000;
+        let revision = foundation.highest_revision.max(foundation.vault.1) + 1_000;
         let mut data = Data { cluster_id, member_id: entry.id, ..Data::default() };
         let log =
             Log { entries: vec![(1, Change::Members(vec![entry]))], applied: 1, term: 1, revision };
         log.describe(&mut data, true);
         self.inherited.insert(cluster_id, writes);
-        self.lost_ids.extend(seeding.has_lost_members.then_some(old));
+        self.lost_ids.extend(foundation.has_lost_members.then_some(old));
         (self.stored, self.stored_users, self.epochs) = Default::default();
         self.vault = VaultState {
             timeline: cluster_id.to_string(),
@@ -477,11 +477,11 @@ impl World {
             cluster_id,
             revision,
             installation: Some(own.installation.clone()),
-            replaced_ids: seeding.replaced_ids.clone(),
+            replaced_ids: foundation.replaced_ids.clone(),
             members: own.configured.clone(),
             ..VaultState::default()
         };
-        let record = own.entered(cluster_id, &seeding.replaced_ids);
+        let record = own.entered(cluster_id, &foundation.replaced_ids);
         Ok(Progress::Replacing(Disk::Holds(data), log.into(), record, None))
     }
 }

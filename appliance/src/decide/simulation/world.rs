@@ -19,11 +19,11 @@ pub(super) static IS_TRACED: LazyLock<bool> =
 /// A part of the protocol that is left out, to see the simulation fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flaw {
-    /// The seed does not wait for the others' promises.
+    /// The founder does not wait for the others' promises.
     NoPromise,
     /// A crash ends a promise.
     ForgottenPromise,
-    /// The seed commits whatever has become of the vault since its decision.
+    /// The founder commits whatever has become of the vault since its decision.
     NoClaim,
     SilenceIsEmptiness,
     /// The vault is restored in place of a survivor.

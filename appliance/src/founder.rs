@@ -3,7 +3,7 @@
 
 use crate::backups::{Backups, claim};
 use crate::context::{Context, now_ms};
-use crate::decide::Seeding;
+use crate::decide::Foundation;
 use crate::settings::Settings;
 use crate::state::{Disk, LastRecovery, MemberState, Record, Source};
 use crate::status::Phase;
@@ -32,35 +32,35 @@ use std::path::Path;
 /// The member that is being built.
 struct Build<'a> {
     settings: &'a Settings,
-    seeding: &'a Seeding,
+    foundation: &'a Foundation,
     founding: &'a Founding,
     dir: &'a Path,
     outcome: &'a Outcome,
 }
 
-pub(crate) async fn seed(
+pub(crate) async fn found(
     context: &Context,
     own: &MemberState,
-    seeding: &Seeding,
+    foundation: &Foundation,
 ) -> anyhow::Result<()> {
     let announce = |activity| context.status.announce(Phase::Recovering, activity);
     let settings = &context.settings;
     announce("builds the new cluster");
     let mut backups = Backups::open(settings).await?;
-    check_no_rival(settings, &mut backups, seeding.is_stranger).await?;
+    check_no_rival(settings, &mut backups, foundation.is_stranger).await?;
     // Meanwhile the log may have got an object that was late.
     let mut backups = Backups::of(backups.vault).await;
-    ensure!(backups.position() == seeding.vault, "the vault has changed since the decision");
+    ensure!(backups.position() == foundation.vault, "the vault has changed since the decision");
 
     let (place, member) = (volume::place(settings)?, settings.member());
     let token = Host::inspect(place.clone(), now_ms())?.random_token;
     let founding = Founding::single(&member.name, &member.peer_urls, &token)?;
     let workspace = Workspace::prepare(&place, &mut DurableOps)?;
-    let outcome = &Outcome::new(seeding.accepts_partial);
+    let outcome = &Outcome::new(foundation.accepts_partial);
     let build =
-        Build { settings, seeding, outcome, founding: &founding, dir: workspace.build_dir() };
-    let is_recovery = backups.has_data() || seeding.source == Source::Survivor;
-    let origin = match (seeding.source, &settings.agent.run.restore_from) {
+        Build { settings, foundation, outcome, founding: &founding, dir: workspace.build_dir() };
+    let is_recovery = backups.has_data() || foundation.source == Source::Survivor;
+    let origin = match (foundation.source, &settings.agent.run.restore_from) {
         (Source::Survivor, _) => build.continue_survivor(&mut backups, own).await?,
         _ if is_recovery => build.restore(&mut backups).await?,
         (_, Some(from)) => build.copy(from).await.context("run.restoreFrom")?,
@@ -77,17 +77,17 @@ pub(crate) async fn seed(
     let cluster_id = founding.cluster_id();
     let mut lost_cluster_ids =
         backups.vault.head().claim.clone().unwrap_or_default().lost_cluster_ids;
-    if seeding.has_lost_members {
+    if foundation.has_lost_members {
         lost_cluster_ids.push(backups.state().await?.cluster_id);
     }
-    lost_cluster_ids.retain(|id| seeding.replaced_ids.contains(id));
+    lost_cluster_ids.retain(|id| foundation.replaced_ids.contains(id));
     // The snapshot shares objects with the last one. Only a restore of that has just read them all.
-    let is_read = seeding.source == Source::Vault && !seeding.is_chosen;
+    let is_read = foundation.source == Source::Vault && !foundation.is_chosen;
     let damaged = if is_read { BTreeSet::new() } else { damaged_objects(&backups.vault).await? };
     let options = SnapshotOptions {
         new_timeline: Some(text.clone()),
         is_confirmed: true,
-        claim: Some(Claim { lost_cluster_ids, ..claim(own, cluster_id, &seeding.replaced_ids) }),
+        claim: Some(Claim { lost_cluster_ids, ..claim(own, cluster_id, &foundation.replaced_ids) }),
         damaged,
         ..SnapshotOptions::default()
     };
@@ -110,7 +110,7 @@ pub(crate) async fn seed(
         is_unreported: true,
         doubts,
     });
-    context.save(Record { last_recovery, ..own.entered(cluster_id, &seeding.replaced_ids) })
+    context.save(Record { last_recovery, ..own.entered(cluster_id, &foundation.replaced_ids) })
 }
 
 /// Members that were declared lost, or a twin of this installation, may still reach the store. A
@@ -137,7 +137,7 @@ pub(crate) async fn check_no_rival(
 /// Each way returns where the data is from.
 impl Build<'_> {
     fn spec(&self, revision: i64, served: Served) -> anyhow::Result<RebuildSpec> {
-        let highest = revision.max(self.seeding.highest_revision).max(self.seeding.vault.1);
+        let highest = revision.max(self.foundation.highest_revision).max(self.foundation.vault.1);
         let bump = BumpDecision::decide(BumpChoice::Auto, highest, &served, now_ms())?;
         Ok(RebuildSpec {
             bump_to: bump.to,
@@ -154,11 +154,11 @@ impl Build<'_> {
         let member = StoppedMember::read(&self.settings.dirs(), state.as_ref()).await?;
         let member = member.context("its data is gone")?;
         let member =
-            if self.seeding.keeps_unconfirmed { member.with_unconfirmed() } else { member };
+            if self.foundation.keeps_unconfirmed { member.with_unconfirmed() } else { member };
         let (revision, is_exact) = (member.report().revision, volume::is_whole(member.report()));
         let expected = own.data().map_or(0, |data| data.revision).max(1);
         ensure!(
-            revision >= expected && (is_exact || self.seeding.is_chosen),
+            revision >= expected && (is_exact || self.foundation.is_chosen),
             "its files no longer give revision {expected}"
         );
         let mark = backups.vault.head().high_water.unwrap_or_default();
@@ -169,11 +169,11 @@ impl Build<'_> {
     }
 
     async fn restore(&self, backups: &mut Backups) -> anyhow::Result<String> {
-        let (selected, state) = backups.read(self.seeding.source).await?;
+        let (selected, state) = backups.read(self.foundation.source).await?;
         let selected = self.outcome.take(selected);
         if let Err(refused) = self.outcome.permit() {
             let source =
-                if self.seeding.source.is_moment() { "again with" } else { "with --restore" };
+                if self.foundation.source.is_moment() { "again with" } else { "with --restore" };
             bail!(
                 "{refused}. To go on anyway, run `holdfast member recover` {source} --accept-partial"
             );
