@@ -1,9 +1,9 @@
 //! What a member reads from the vault, and the snapshots that it stores without its agent.
 
-use crate::context::{describe, now_ms};
 use crate::decide::{StoredUsers, VaultState};
 use crate::settings::Settings;
 use crate::state::{Data, MemberState, Source};
+use crate::support::{describe, now_ms};
 use anyhow::{anyhow, bail};
 use holdfast_agent::log::{last_spooled_revision, upload_spool};
 use holdfast_agent::report::state::AgentState;
@@ -11,7 +11,6 @@ use holdfast_agent::snapshot::import::source_of_member;
 use holdfast_agent::stop::Stop;
 use holdfast_agent::vaults::candidates::{Collected, Places, collect};
 use holdfast_agent::vaults::{self, OpenError, VaultPlace, verify::verify};
-use holdfast_core::buckets::SmallBuckets;
 use holdfast_policies::choice::Holder;
 use holdfast_policies::outcome::{Caveat, Kind, Noted};
 use holdfast_restore::candidates::{DefaultState, find_default_state, prefer_whole};
@@ -79,12 +78,6 @@ pub(crate) fn claim(member: &MemberState, cluster_id: u64, replaced_ids: &[u64])
     }
 }
 
-/// The users of a snapshot, without its source.
-pub(crate) fn stored_users(small: &SmallBuckets, raft_index: u64) -> StoredUsers {
-    let auth_revision = Some(small.auth_revision());
-    StoredUsers { auth_revision, is_enabled: small.is_auth_enabled(), raft_index, source: 0 }
-}
-
 impl Backups {
     pub(crate) async fn open(settings: &Settings) -> anyhow::Result<Backups> {
         Ok(Backups::of(open_vault(settings).await?).await)
@@ -133,7 +126,7 @@ impl Backups {
             let source = reader.facts().etcd_member_id;
             Ok(StoredUsers {
                 source,
-                ..stored_users(&small_buckets(&reader).await?, unreadable.raft_index)
+                ..StoredUsers::of(&small_buckets(&reader).await?, unreadable.raft_index)
             })
         };
         match read.await {

@@ -7,10 +7,15 @@ mod report;
 pub use report::Report;
 
 use crate::backups::Backups;
-use crate::context::{Context, describe};
+use crate::context::Context;
 use crate::decide::{Step, View, decide};
+use crate::founder;
+use crate::join;
+use crate::sidecar;
 use crate::state::{Data, Disk, Order, Promise, Record, Server, Source};
-use crate::{founder, join, sidecar, survey, volume};
+use crate::support::describe;
+use crate::survey;
+use crate::volume;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use holdfast_agent::daemon::socket::{
     self, Answer, AskError, Listener, MEMBER_SOCKET, PendingRequest,

@@ -1,13 +1,15 @@
 //! Begins a new cluster: builds its first member, commits that to the vault with the claim, and
 //! only then puts it in the place of the old data.
 
+use crate::authentication;
 use crate::backups::{Backups, claim};
-use crate::context::{Context, now_ms};
+use crate::context::Context;
 use crate::decide::Foundation;
 use crate::settings::Settings;
 use crate::state::{Disk, LastRecovery, MemberState, Record, Source};
 use crate::status::Phase;
-use crate::{authentication, volume};
+use crate::support::now_ms;
+use crate::volume;
 use anyhow::{Context as _, bail, ensure};
 use holdfast_agent::config::{RestoreFrom, VaultConfig};
 use holdfast_agent::log::rival::{evidence_of_any_cluster, evidence_of_busy_cluster};

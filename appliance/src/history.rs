@@ -2,10 +2,11 @@
 //! That has no time limit, and holds up no step.
 
 use crate::backups::Backups;
-use crate::context::{Context, describe};
+use crate::context::Context;
 use crate::decide::{History, Unproven};
 use crate::state::Server;
 use crate::status::Current;
+use crate::support::describe;
 use anyhow::anyhow;
 use holdfast_agent::config::RUN_TAKE_OVER_FILE;
 use holdfast_agent::etcd::continuity::Continuity;

@@ -1,8 +1,9 @@
 //! Changes this member's entry in the cluster that serves, with the steps of `holdfast join`.
 
-use crate::context::{Context, now_ms};
+use crate::context::Context;
 use crate::decide::{Joining, View};
 use crate::state::{Disk, LastRecovery, Record};
+use crate::support::now_ms;
 use crate::volume;
 use anyhow::{Context as _, ensure};
 use holdfast_agent::config::EtcdConfig;

@@ -19,6 +19,7 @@
 
 mod authentication;
 mod backups;
+mod child;
 pub mod commands;
 mod comparison;
 mod context;
@@ -28,16 +29,20 @@ mod history;
 mod join;
 mod member;
 mod process;
+mod program;
+mod running;
 mod server;
 mod settings;
 mod sidecar;
 mod state;
 mod status;
+mod support;
 mod survey;
 mod volume;
 
-pub use context::describe;
-pub use process::{end_with_parent, run};
+pub use child::end_with_parent;
+pub use process::run;
 pub use server::exec_server;
 pub use settings::Settings;
 pub use state::Source;
+pub use support::describe;

@@ -3,18 +3,26 @@
 //! If no quorum remains at SIGTERM, the member stores a snapshot with the writes that the vault
 //! lacks, and exits with 1 if that fails. Replicas get that snapshot only after the next start.
 
+use crate::authentication;
 use crate::backups::Backups;
-use crate::context::{Context, describe};
+use crate::child::{RESTART_PAUSE, termination};
+use crate::commands;
+use crate::comparison;
+use crate::context::Context;
 use crate::decide::{Confirmation, IF_DAMAGED, Step, View};
+use crate::founder;
+use crate::history;
 use crate::join::{self, Learner};
-use crate::process::{RESTART_PAUSE, termination};
+use crate::server;
 use crate::settings::{MAX_MEMBERS, Settings};
 use crate::sidecar::{Sidecar, report_alarm};
 use crate::state::{
     Comparison, Data, Disk, MemberState, Promise, Record, Server, Source, Start, VERSION,
 };
 use crate::status::{Phase, Status};
-use crate::{authentication, commands, comparison, founder, history, server, survey, volume};
+use crate::support::describe;
+use crate::survey;
+use crate::volume;
 use anyhow::{Context as _, bail, ensure};
 use holdfast_agent::log::upload_spool;
 use holdfast_agent::stop::Stop;
@@ -171,7 +179,8 @@ async fn store_last_writes(context: &Context) -> anyhow::Result<()> {
     let (view, settings) = (survey::members(context).await, &context.settings);
     let server = context.status.get().server.filter(|_| view.serving().next().is_none());
     let Some(server) = server else { return Ok(()) };
-    let Some(data) = server.last_data(context).await? else { return Ok(()) };
+    let record = context.status.get().state.record;
+    let Some(data) = server.last_data(settings, &record).await? else { return Ok(()) };
     let opened = timeout(LAST_WRITES_TIMEOUT, Backups::open(settings)).await;
     let mut backups = opened.ok().context("the store gives no answer")??;
     let stored = backups.state().await?;

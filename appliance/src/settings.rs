@@ -1,7 +1,7 @@
 //! A member's settings: etcd's flags, completed so that all members can have the same, and the
 //! agent's configuration.
 
-use crate::server::Program;
+use crate::program::Program;
 use crate::state::Roster;
 use anyhow::{Context, anyhow, ensure};
 use holdfast_agent::config::machine;

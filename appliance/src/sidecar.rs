@@ -4,10 +4,11 @@
 //! The agent starts only when the member serves. Before that the vault may be somebody else's.
 
 use crate::backups::{claim, open_vault};
-use crate::context::{Context, describe};
-use crate::process::{RESTART_PAUSE, child};
+use crate::child::{RESTART_PAUSE, child};
+use crate::context::Context;
 use crate::state::{LastRecovery, Record, Server};
 use crate::status::Phase;
+use crate::support::describe;
 use holdfast_agent::config::{RUN_DATA_DIR, RUN_ENDPOINT};
 use holdfast_agent::report::hooks;
 use holdfast_agent::report::state::{AgentState, STATE_FILE, StateError};

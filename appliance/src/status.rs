@@ -1,6 +1,6 @@
 //! The member's present state, and the pages that show it to other members, probes and Prometheus.
 
-use crate::server::Running;
+use crate::running::Running;
 use crate::state::{Disk, MemberState, Server};
 use holdfast_server::member::Member;
 use holdfast_server::run::supervised::{Port, Supervisor};

@@ -1,12 +1,14 @@
 //! Asks the other members and, if the decision needs it, the vault.
 
 use crate::backups::Backups;
-use crate::context::{Context, describe};
+use crate::context::Context;
 use crate::decide::{Silence, Step, View, decide};
-use crate::server::{READ_TIMEOUT, state_url};
+use crate::running::READ_TIMEOUT;
+use crate::server::state_url;
 use crate::settings::{MAX_MEMBERS, Settings};
 use crate::state::{MemberState, Server, VERSION};
 use crate::status::STATE_PATH;
+use crate::support::describe;
 use anyhow::{Context as _, ensure};
 use holdfast_agent::config::Recovery;
 use holdfast_agent::report::state::AgentState;

@@ -1,7 +1,6 @@
 //! The data directory: its lock, the record, and what the member's files hold.
 
-use crate::backups::stored_users;
-use crate::decide::OwnUsers;
+use crate::decide::{OwnUsers, StoredUsers};
 use crate::settings::Settings;
 use crate::state::{Data, Disk, Peer, Record, VERSION};
 use anyhow::{Context, bail, ensure};
@@ -115,7 +114,7 @@ pub(crate) async fn examine(
             are_equal: have_same_users(applied, &stored) || have_same_users(at_end, &stored),
         };
         let users =
-            stored_users(&stored, Meta::read(&stored).map_or(0, |meta| meta.consistent_index));
+            StoredUsers::of(&stored, Meta::read(&stored).map_or(0, |meta| meta.consistent_index));
         users.judge(&own, record.unchecked, state.revision(), &mut data);
     }
     Ok(Disk::Holds(data))

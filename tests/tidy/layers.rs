@@ -1,9 +1,15 @@
-//! The parts of the agent, the vault and the restore depend on each other in one direction.
+//! The parts of these crates depend on each other in one direction.
 
 use super::source::Source;
 
-/// Each part may use those before it. The same order as in each `lib.rs`.
-const LAYERS: [(&str, &str); 4] = [
+/// Each part may use those before it. The same order as in a `lib.rs` that lists them.
+const LAYERS: [(&str, &str); 5] = [
+    (
+        "appliance/src/",
+        "support child state program settings decide volume authentication backups \
+         running status context server survey comparison history join founder sidecar commands \
+         member process",
+    ),
     (
         "agent/src/",
         "stop env config etcd vaults report admission context log stores snapshot failure care daemon",

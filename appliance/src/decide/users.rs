@@ -2,6 +2,7 @@
 //! them cannot show that it ever had the vault's. Its start decides instead.
 
 use crate::state::{Data, Start};
+use holdfast_core::buckets::SmallBuckets;
 
 /// The users in the vault's newest snapshot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -24,6 +25,12 @@ pub(crate) struct OwnUsers {
 }
 
 impl StoredUsers {
+    /// Those of a snapshot, without its source.
+    pub(crate) fn of(small: &SmallBuckets, raft_index: u64) -> StoredUsers {
+        let auth_revision = Some(small.auth_revision());
+        StoredUsers { auth_revision, is_enabled: small.is_auth_enabled(), raft_index, source: 0 }
+    }
+
     /// Whether a member had them at its start. `is_enabled`: it is known to authenticate now. Where
     /// auth revisions do not tell, it must have had the whole snapshot.
     pub(crate) fn were_in(self, start: Start, is_enabled: bool) -> bool {

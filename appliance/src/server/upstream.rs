@@ -1,77 +1,37 @@
 //! Upstream's etcd as a child that dies with the member's process.
 //!
-//! It has the peer port, so the member's pages move to a port of their own. What it knows comes
-//! from its metrics and its member list, which need neither a quorum nor a login.
+//! It has the peer port, so the member's pages move to a port of their own.
 //!
 //! If the member's process hangs, its etcd keeps serving, but the other members wait for an answer
 //! from the hung process.
 
-use super::{Answer, End, READ_TIMEOUT, Running, state_url};
+use super::{End, state_url};
+use crate::child::{child, end_with_parent};
 use crate::context::Context;
-use crate::process::{child, end_with_parent};
-use crate::state::{Data, Peer};
-use anyhow::{Context as _, anyhow, bail, ensure};
-use holdfast_agent::config::EtcdConfig;
-use holdfast_agent::etcd::survey::connect;
-use holdfast_api::etcdserverpb::{AuthStatusRequest, StatusRequest};
-use holdfast_core::membership::Member;
-use holdfast_core::versions::EtcdVersion;
+use crate::program::Program;
+use crate::running::{Running, Upstream};
+use crate::state::Data;
+use anyhow::{Context as _, anyhow, bail};
 use holdfast_server::config::{MemberUrl, flag_of_variable};
-use holdfast_server::run::supervised::{Peers, Standby, Supervisor};
+use holdfast_server::run::supervised::{Standby, Supervisor};
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// In a child that is to become etcd: the program and its flags, as a JSON list.
 const COMMAND: &str = "HOLDFAST_RUN_SERVER";
-/// The first version with `/readyz/linearizable_read`, and the first whose files are not known.
-const VERSIONS: std::ops::Range<[u16; 3]> = [3, 5, 12]..[3, 8, 0];
 /// In the panic of a follower whose log is shorter than the leader remembers.
 const LOST_ENTRIES: &str = "Was the raft log corrupted, truncated, or lost?";
 /// After this time, an etcd that does not stop is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
-const WATCH_EVERY: Duration = Duration::from_secs(10);
 /// A short `etcd.hashTimeout` must not make one late answer fatal.
 const LEAST_SILENCE: Duration = Duration::from_secs(60);
 /// A longer line of its log is passed on in parts.
 const MAX_LINE_BYTES: u64 = 1 << 16;
-
-/// `run.serverBinary`.
-pub(crate) struct Program {
-    path: PathBuf,
-    /// As it prints it.
-    pub(crate) version: String,
-    pub(crate) minor_version: EtcdVersion,
-}
-
-impl Program {
-    /// Asks for its version.
-    pub(crate) fn new(path: &Path) -> anyhow::Result<Program> {
-        let output = Command::new(path).arg("--version").env_clear().stdin(Stdio::null()).output();
-        let output = output.with_context(|| format!("cannot run {}", path.display()))?;
-        let version = supported_version(&String::from_utf8_lossy(&output.stdout))?;
-        Ok(Program { path: std::path::absolute(path)?, minor_version: version.parse()?, version })
-    }
-}
-
-fn supported_version(output: &str) -> anyhow::Result<String> {
-    let version = output.lines().find_map(|line| line.strip_prefix("etcd Version: "));
-    let version = version.context("this is not etcd: --version names no version")?.trim();
-    let numbers = version.split(['.', '-', '+']).map_while(|number| number.parse().ok());
-    ensure!(
-        Vec::from_iter(numbers.take(3))
-            .try_into()
-            .is_ok_and(|own: [u16; 3]| VERSIONS.contains(&own)),
-        "etcd {} is not supported; use 3.5.12 or later, 3.6 or 3.7",
-        version.escape_debug()
-    );
-    Ok(version.to_owned())
-}
 
 /// In the child that [`serve`] has started, replaces this program with etcd.
 ///
@@ -114,15 +74,6 @@ fn settings_of_etcd(
     };
     let variables = variables.filter(is_passed).collect();
     (flags, variables)
-}
-
-/// A running etcd.
-pub(crate) struct Upstream {
-    peers: Peers,
-    metrics_url: String,
-    peer_url: String,
-    /// Its ids, and its position at the start.
-    data: Data,
 }
 
 /// Runs etcd with these flags on this data, until `stop`.
@@ -209,81 +160,6 @@ fn pass_log_on(log: impl Read) -> String {
     cause
 }
 
-impl Upstream {
-    async fn get(&self, url: &str, path: &str) -> Option<Vec<u8>> {
-        Some(timeout(READ_TIMEOUT, self.peers.get(url, path)).await.ok()?.ok()?.to_vec())
-    }
-
-    /// Ends when its metrics have not answered for so long. The attempts are counted, since the
-    /// whole machine may have been paused.
-    async fn until_silent(&self, limit: Duration) {
-        let mut silent = Duration::ZERO;
-        while silent < limit {
-            sleep(WATCH_EVERY).await;
-            let answers = self.get(&self.metrics_url, "/metrics").await.is_some();
-            silent = if answers { Duration::ZERO } else { silent + WATCH_EVERY + READ_TIMEOUT };
-        }
-    }
-
-    /// Without a quorum.
-    async fn data(&self) -> Option<Answer> {
-        let page = String::from_utf8(self.get(&self.metrics_url, "/metrics").await?).ok()?;
-        let number = |name: &str| {
-            let text = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
-            // Large numbers have an exponent.
-            format!("{:.0}", text.trim().parse::<f64>().ok()?).parse::<u64>().ok()
-        };
-        // Another program may have got the port first.
-        number(&format!("etcd_server_id{{server_id=\"{:x}\"}}", self.data.member_id))?;
-        let listed: Vec<serde_json::Value> =
-            serde_json::from_slice(&self.get(&self.peer_url, "/members").await?).ok()?;
-        let members = listed.iter().map(|entry| Member::from_json(entry.to_string().as_bytes()));
-        let revision = number("etcd_debugging_mvcc_current_revision")?.try_into().ok()?;
-        // This is 0 until the first entry is applied.
-        let applied_index = number("etcd_server_proposals_applied_total")?;
-        let data = Data {
-            cluster_id: self.data.cluster_id,
-            member_id: self.data.member_id,
-            revision: self.data.revision.max(revision),
-            applied_index: self.data.applied_index.max(applied_index),
-            auth_revision: number("etcd_debugging_auth_revision"),
-            members: members.map(|member| member.map(Peer::from)).collect::<Result<_, _>>().ok()?,
-            ..Data::default()
-        };
-        let has_quorum =
-            number("etcd_server_has_leader")? == 1 && number("etcd_server_is_learner")? == 0;
-        Some(Answer { data, has_quorum, is_leader: number("etcd_server_is_leader")? == 1 })
-    }
-
-    pub(super) async fn ask(&self) -> Option<Answer> {
-        let has_read = self.get(&self.metrics_url, "/readyz/linearizable_read").await.is_some();
-        let answer = self.data().await?;
-        Some(Answer { has_quorum: answer.has_quorum && has_read, ..answer })
-    }
-}
-
-pub(super) async fn is_auth_enabled(etcd: &EtcdConfig) -> anyhow::Result<bool> {
-    // A wrong password must not hide the answer.
-    let client = connect(&EtcdConfig { user: None, password_file: None, ..etcd.clone() })?;
-    let refusals = ["user name is empty", "permission denied", "user name not found"];
-    match client.auth().auth_status(AuthStatusRequest {}).await {
-        Err(status) if refusals.iter().any(|text| status.message().ends_with(text)) => Ok(true),
-        answer => Ok(client.check("AuthStatus", answer)?.enabled),
-    }
-}
-
-pub(super) async fn alarms(etcd: &EtcdConfig) -> Vec<String> {
-    let asking = async {
-        let client = connect(etcd)?;
-        let answer = client.maintenance().status(StatusRequest {}).await;
-        anyhow::Ok(client.check("Status", answer)?.errors)
-    };
-    match timeout(READ_TIMEOUT * 2, asking).await.context("timed out").flatten() {
-        Ok(errors) => errors.into_iter().filter(|error| error.contains("alarm")).collect(),
-        Err(error) => vec![format!("etcd's alarms are not known: {}", crate::describe(&error))],
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -299,13 +175,5 @@ mod tests {
             settings_of_etcd(flags, kept.into_iter().chain(dropped).map(owned));
         assert_eq!(flags.join(" "), "--name=a --name b --log-level=warn");
         assert_eq!(variables, kept.map(owned));
-    }
-
-    #[test]
-    fn only_known_versions_are_supervised() {
-        let is_known =
-            |version| supported_version(&format!("etcd Version: {version}\nGit")).is_ok();
-        assert!(["3.5.12", "3.6.0", "3.7.0-rc.1"].into_iter().all(is_known));
-        assert!(!["3.4.40", "3.5.11", "3.8.0", "4.0.0", "3.6", ""].into_iter().any(is_known));
     }
 }
