@@ -151,10 +151,9 @@ impl Agent {
         if is_ok { Vec::new() } else { alarms }
     }
 
-    /// Whether its metrics say that it writes the revision log.
-    pub(crate) async fn writes_log(&self) -> bool {
-        let (_, metrics) = eventually(async || self.page("/metrics").await).await;
-        metrics.lines().any(|line| line == "holdfast_log_active 1")
+    pub(crate) async fn metrics(&self) -> Vec<String> {
+        let (_, page) = eventually(async || self.page("/metrics").await).await;
+        page.lines().map(str::to_owned).collect()
     }
 
     fn log_path(&self, site: &Site) -> String {

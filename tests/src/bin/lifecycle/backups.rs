@@ -37,6 +37,16 @@ impl Life {
         }
     }
 
+    fn check_kinds(&self, metrics: &[String], alarms: &[String]) -> Checked {
+        for (kind, _) in causes::KINDS.iter().filter(|(_, causes)| !self.has_any(causes)) {
+            if !metrics.contains(&format!("holdfast_problems{{kind=\"{kind}\"}} 0")) {
+                let detail = format!("{kind}: {alarms:#?}\n{:?}", self.causes);
+                return fail("an alarm's kind has no true cause", detail);
+            }
+        }
+        Ok(())
+    }
+
     /// Waits until the agents have stored the present state, if one runs.
     pub(crate) async fn await_backups(&mut self) -> Checked {
         if self.production.has_agent() {
@@ -133,7 +143,11 @@ impl Life {
             let status = self.status().await;
             let mut alarms = status.problems.clone();
             for agent in self.production.running() {
-                alarms.extend(agent.alarms().await);
+                let own = agent.alarms().await;
+                if !own.is_empty() {
+                    self.check_kinds(&agent.metrics().await, &own)?;
+                }
+                alarms.extend(own);
             }
             let mut causes = BTreeSet::new();
             for alarm in &alarms {
@@ -219,7 +233,7 @@ impl Life {
     async fn lack_of_agents(&self) -> Option<&'static str> {
         let mut writers = 0;
         for agent in self.production.running() {
-            writers += usize::from(agent.writes_log().await);
+            writers += usize::from(agent.metrics().await.contains(&"holdfast_log_active 1".into()));
         }
         if writers != 1 {
             return Some("not exactly one agent writes the log");

@@ -72,6 +72,16 @@ const WORDS: &[(Cause, &[&str])] = &[
     (Cause::NoWriter, &["its agent does not write it"]),
 ];
 
+/// The kinds of `holdfast_problems` that need one of these causes, whatever their words are. Most
+/// other kinds say what fails, and not why.
+pub(crate) const KINDS: &[(&str, &[Cause])] = &[
+    ("clock_skew", &[Cause::Clock]),
+    ("corrupt_cluster", &[Cause::Diverged]),
+    ("damaged_member", &[Cause::Diverged]),
+    ("hook_program", &[]),
+    ("thread", &[]),
+];
+
 /// The causes that a message names.
 pub(crate) fn named_in(message: &str) -> impl Iterator<Item = Cause> {
     let is_named = |words: &[&str]| words.iter().any(|word| message.contains(word));
