@@ -4,7 +4,8 @@
 //! | variable | meaning |
 //! |---|---|
 //! | `SIM_FIRST`, `SIM_COUNT` | the first seed, and the number of seeds |
-//! | `SIM_WITH` | only seeds that draw the fault of this name count |
+//! | `SIM_WITH` | only seeds count whose schedule has all these words, such as `KmsDown NoSpace` |
+//! | `SIM_SECONDS` | no further seed begins after this time |
 //! | `SIM_SCHEDULE` | one schedule, as a failure prints it |
 //! | `SIM_SHRINK` | 0: a schedule that fails is not shortened |
 //! | `SIM_LOG` | prints the agents' log, with this filter |
@@ -116,12 +117,14 @@ fn random_schedules_keep_all_invariants() {
     }
     let (began, first) = (std::time::Instant::now(), setting("SIM_FIRST").unwrap_or(1));
     let count = setting("SIM_COUNT").unwrap_or(4);
-    let (all, fault) =
-        ((first..).map(Schedule::draw), std::env::var("SIM_WITH").unwrap_or_default());
-    let chosen = (0..count).zip(all.filter(|schedule| schedule.to_string().contains(&fault)));
+    let words = std::env::var("SIM_WITH").unwrap_or_default();
+    let has_words = |it: &Schedule| words.split(' ').all(|word| it.to_string().contains(word));
+    let (limit, mut ran) = (setting("SIM_SECONDS").unwrap_or(u64::MAX), 0);
+    let chosen = (0..count).zip((first..).map(Schedule::draw).filter(has_words));
+    let chosen = chosen.take_while(|_| began.elapsed().as_secs() < limit).inspect(|_| ran += 1);
     let failures = chosen.filter_map(|(_, schedule)| failure(schedule));
     let failed = failures.inspect(|failure| println!("{failure}")).count();
-    println!("{count} seeds from {first} in {:.0?}", began.elapsed());
+    println!("{ran} seeds from {first} in {:.0?}", began.elapsed());
     assert_eq!(failed, 0);
 }
 

@@ -147,12 +147,20 @@ impl Fault {
 
 impl Schedule {
     /// A seed keeps to a few kinds of faults, and most begin near another one. So they overlap.
+    /// Some seeds have even fewer, during one long outage, so that little else excuses a duty.
     pub(super) fn draw(seed: u64) -> Schedule {
         let dice = &mut Dice::new(seed);
         let (nodes, has_replica) = (1 + dice.index(3), dice.pick(&[false, true]));
-        let mut steps = Vec::<Step>::new();
-        let kinds = Vec::from_iter((0..2 + dice.below(4)).map(|_| dice.index(KINDS)));
-        for _ in 0..2 + dice.below(7) {
+        let away = Fault::StoreDown(VAULT, None, dice.pick(&[Outage::Refuses, Outage::Hangs]));
+        let outage = dice.pick(&[None, None, None, Some(Fault::KmsDown), Some(away)]);
+        let outage = outage.map(|fault| Step(fault, 300 + dice.below(600), CALM - STORM.end));
+        let mut steps = Vec::from_iter(outage);
+        let (kinds, count) = match outage {
+            Some(_) => (1 + dice.below(2), 1 + dice.below(3)),
+            None => (2 + dice.below(4), 2 + dice.below(7)),
+        };
+        let kinds = Vec::from_iter((0..kinds).map(|_| dice.index(KINDS)));
+        for _ in 0..count {
             let fault = Fault::draw(dice, nodes, 1 + usize::from(has_replica))[dice.pick(&kinds)];
             // The nodes' backups begin at these times.
             let backup = dice.pick(&[600, 1200]) + dice.pick(&[20, 49]) + dice.below(6);
@@ -160,6 +168,7 @@ impl Schedule {
             let anywhere = dice.pick(&[anywhere, anywhere, backup]);
             let near = steps.last().map(|Step(_, at, lasts)| at + dice.below(lasts + 10));
             let at = near.filter(|at| *at < STORM.end && dice.below(3) > 0).unwrap_or(anywhere);
+            let at = outage.map_or(at, |Step(_, since, lasts)| since + dice.below(lasts / 2));
             let lasts = match fault {
                 Fault::LostObject(..) | Fault::Compact => 0,
                 _ => dice.pick(&[1, 8, 45, 250, CALM - STORM.end, CALM - STORM.end]),
