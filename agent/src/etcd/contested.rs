@@ -10,7 +10,7 @@
 //! - Both versions are kept, whatever the verdict is.
 
 use crate::etcd::member::Choice;
-use holdfast_api::client::{Client, Member};
+use holdfast_api::client::Member;
 use holdfast_api::etcdserverpb::{RangeRequest, RangeResponse};
 use holdfast_vault::format::Record;
 use holdfast_vault::snapshot::contested::{StoredVersions, Version};
@@ -76,7 +76,6 @@ pub fn decide(source: &str, others: &[(String, MemberVersion)]) -> Verdict {
         () if streamed >= needed && !others.is_empty() => Side::Streamed,
         () => Side::Undecided,
     };
-    let members = others.len() + 1;
     let verdict = match side {
         Side::Older => format!(
             "{older} of {members} members have the version that a restore uses: {source} is \
@@ -116,20 +115,9 @@ pub struct Streamed {
     pub value: Vec<u8>,
 }
 
-/// Asks every other member for a record and gives the verdict. `newest` is a revision at which
-/// every member can be read if the record's own is compacted.
-pub async fn ask_members(
-    client: &Client,
-    source: &Choice,
-    record: &Streamed,
-    stored: &StoredVersions,
-    newest: i64,
-) -> Verdict {
-    ask_voters((client.members(), 0), source, record, stored, newest).await
-}
-
 /// Asks these `members` for a record and gives the verdict. `silent` is the number of further
-/// members that cannot be reached.
+/// members that cannot be reached. `newest` is a revision at which every member can be read if the
+/// record's own is compacted.
 pub(crate) async fn ask_voters(
     (members, silent): (&[Member], usize),
     source: &Choice,

@@ -46,18 +46,10 @@ pub async fn of_member(member: &Member, revision: i64) -> Result<HashKv, ClientE
     Ok(HashKv { revision, compact_revision: answer.compact_revision, hash: answer.hash })
 }
 
-/// What the other members answer for a hash.
-#[derive(Debug, Default)]
-pub(crate) struct OtherHashes {
-    /// The answer of each, for the operator who must find the wrong one.
-    pub texts: Vec<String>,
-    /// The hashes that differ.
-    differing: Vec<u32>,
-}
-
-/// Asks every member but `first` for its hash at the revision of `hash`.
-pub(crate) async fn other_hashes(client: &Client, first: &Choice, hash: &HashKv) -> OtherHashes {
-    let mut hashes = OtherHashes::default();
+/// What every member but `first` answers for its hash at the revision of `hash`, for the operator
+/// who must find the wrong one.
+pub(crate) async fn other_hashes(client: &Client, first: &Choice, hash: &HashKv) -> Vec<String> {
+    let mut texts = Vec::new();
     let mut answered_ids = BTreeSet::from([first.status.member_id]);
     for member in client.members().iter().filter(|member| member.endpoint() != first.endpoint) {
         let answer = ask_one(member, hash.revision).await;
@@ -71,15 +63,12 @@ pub(crate) async fn other_hashes(client: &Client, first: &Choice, hash: &HashKv)
                 format!("answers for compaction {}", answer.compact_revision)
             }
             Ok(answer) if answer.hash == hash.hash => "has the same hash".to_owned(),
-            Ok(answer) => {
-                hashes.differing.push(answer.hash);
-                format!("has {:08x}", answer.hash)
-            }
+            Ok(answer) => format!("has {:08x}", answer.hash),
             Err(error) => error.to_string(),
         };
-        hashes.texts.push(format!("{} {result}", member.endpoint()));
+        texts.push(format!("{} {result}", member.endpoint()));
     }
-    hashes
+    texts
 }
 
 async fn ask_one(member: &Member, revision: i64) -> Result<HashKvResponse, ClientError> {

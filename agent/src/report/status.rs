@@ -27,7 +27,7 @@ use holdfast_vault::status::{read, write};
 use jiff::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// The pause after a failed write. It doubles with each failure.
@@ -233,7 +233,6 @@ pub(crate) struct Pending {
 /// Writes the status of a running agent, in a task of its own.
 #[derive(Debug)]
 pub struct StatusWriter {
-    check_wanted: Arc<Notify>,
     pending: watch::Sender<Option<Pending>>,
     task: JoinHandle<()>,
 }
@@ -242,15 +241,12 @@ impl StatusWriter {
     /// Starts the task.
     pub fn start() -> StatusWriter {
         let (pending, mut latest) = watch::channel(None);
-        let check_wanted = Arc::new(Notify::new());
-        let check = check_wanted.clone();
         let task = tokio::spawn(async move {
             let (mut pause, mut due) = (None, None);
             loop {
                 tokio::select! {
                     changed = latest.changed() => if changed.is_err() { break },
                     Some(()) = OptionFuture::from(due.map(tokio::time::sleep_until)) => {}
-                    () = check.notified() => {}
                 }
                 let pending: Option<Pending> = latest.borrow_and_update().clone();
                 let Some(pending) = pending.filter(|pending| !pending.is_suspended) else {
@@ -267,7 +263,7 @@ impl StatusWriter {
                     .map(|wait| tokio::time::Instant::now() + wait);
             }
         });
-        StatusWriter { check_wanted, pending, task }
+        StatusWriter { pending, task }
     }
 
     /// Writes the current status if it has changed; `in_job`: only if it has other problems.
@@ -298,11 +294,6 @@ impl StatusWriter {
         self.pending.send_if_modified(|known| {
             known.as_mut().is_some_and(|known| !std::mem::replace(&mut known.is_suspended, true))
         });
-    }
-
-    /// Writes the last status again.
-    pub fn check(&self) {
-        self.check_wanted.notify_one();
     }
 }
 

@@ -48,7 +48,7 @@ pub(super) async fn raise_alarms(
     match taken.content.hashes() {
         Some((asked, computed)) if computed != asked.hash => {
             let endpoint = &taken.choice.endpoint;
-            let others = hash::other_hashes(client, &taken.choice, &asked).await.texts.join("; ");
+            let others = hash::other_hashes(client, &taken.choice, &asked).await.join("; ");
             let (revision, answered) = (asked.revision, asked.hash);
             let text = format!(
                 "snapshot {number}: HashKV at revision {revision} is {computed:08x} in what \
