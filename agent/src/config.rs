@@ -143,7 +143,6 @@ pub struct Config {
     #[serde(default, deserialize_with = "control_plane::present")]
     pub control_plane: Option<ControlPlaneConfig>,
     /// What to keep; left out: what the other nodes keep, or else what the vault records.
-    #[serde(default)]
     pub retention: Option<RetentionPolicy>,
     /// How to delete.
     #[serde(default, deserialize_with = "values::or_default")]
@@ -152,7 +151,6 @@ pub struct Config {
     #[serde(default = "values::switched_on", deserialize_with = "values::unless_off")]
     pub drill: Option<DrillConfig>,
     /// Notifications of failures and recoveries; left out: none.
-    #[serde(default)]
     pub hooks: Option<HooksConfig>,
     /// When the agent reclaims space in etcd.
     #[serde(default, deserialize_with = "values::or_default")]

@@ -14,27 +14,21 @@ use std::time::Duration;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct HooksConfig {
     /// The webhook. It gets the message by POST.
-    #[serde(default)]
     pub url: Option<String>,
     /// A file with that URL, if it is a secret.
-    #[serde(default)]
     pub url_file: Option<PathBuf>,
     /// What the webhook expects.
     #[serde(default)]
     pub format: Format,
     /// A file with PagerDuty's integration key.
-    #[serde(default)]
     pub routing_key_file: Option<PathBuf>,
     /// A file with headers for the webhook, one `Name: value` per line. It is read again for each
     /// request.
-    #[serde(default)]
     pub headers_file: Option<PathBuf>,
     /// The only certificate authority that is trusted for an https URL, PEM; left out: the
     /// system's.
-    #[serde(default)]
     pub ca_file: Option<PathBuf>,
     /// A program and its arguments, run without a shell. It gets the JSON on standard input.
-    #[serde(default)]
     pub command: Option<Command>,
     /// The time limit for one attempt.
     #[serde(default = "timeout", with = "holdfast_policies::duration")]
@@ -43,7 +37,6 @@ pub struct HooksConfig {
     #[serde(default = "after_failures")]
     pub after_failures: u32,
     /// Set: hooks are told when a namespace, a definition, or this many objects are deleted.
-    #[serde(default)]
     pub deletions: Option<u32>,
     /// Replaces the network in simulations; `None`: this machine's sockets.
     #[serde(skip)]
@@ -52,7 +45,6 @@ pub struct HooksConfig {
     #[serde(default, deserialize_with = "super::values::or_default")]
     pub receivers: Vec<Receiver>,
     /// A URL that is called again and again while the cluster is protected.
-    #[serde(default)]
     heartbeat: Option<Heartbeat>,
     /// The time between two heartbeats, and two calls of a receiver that needs repetition.
     #[serde(default = "interval", with = "holdfast_policies::duration")]

@@ -19,22 +19,16 @@ pub struct EtcdConfig {
     #[serde(deserialize_with = "super::values::endpoints")]
     pub endpoints: Vec<String>,
     /// The certificate authority of the servers, PEM. https needs it.
-    #[serde(default)]
     pub ca_file: Option<PathBuf>,
     /// The client certificate, PEM.
-    #[serde(default)]
     pub cert_file: Option<PathBuf>,
     /// Its private key, PEM.
-    #[serde(default)]
     pub key_file: Option<PathBuf>,
     /// The name that the servers' certificates must have, if it is not the endpoint's host.
-    #[serde(default)]
     pub server_name: Option<String>,
     /// A user with the role root, if authentication is enabled.
-    #[serde(default)]
     pub user: Option<String>,
     /// A file with the password. A newline at its end is ignored.
-    #[serde(default)]
     pub password_file: Option<PathBuf>,
     /// A user and a password from the command line.
     #[serde(skip)]
@@ -85,18 +79,14 @@ pub struct VaultConfig {
     #[serde(skip)]
     pub credentials: Credentials,
     /// Extends S3's object locks; left out: the agent sets none.
-    #[serde(default)]
     pub object_lock: Option<ObjectLockConfig>,
     /// The cluster in the vault, by name or id. It is needed only if the vault holds several.
-    #[serde(default)]
     pub cluster_id: Option<String>,
     /// A Kubernetes EncryptionConfiguration. The first provider wraps new data keys; all providers
     /// can unwrap them.
-    #[serde(default)]
     pub encryption_config: Option<PathBuf>,
     /// The public half of the recovery key, `HFPUB-…`, as `holdfast vault recovery-key` prints it.
     /// While the KMS is away, data keys are wrapped for it alone.
-    #[serde(default)]
     pub recovery_recipient: Option<RecoveryRecipient>,
     /// `none`: this vault was created without encryption.
     #[serde(default)]
@@ -106,7 +96,6 @@ pub struct VaultConfig {
     #[serde(default = "defaults::sensitive", deserialize_with = "super::values::texts")]
     pub sensitive_prefixes: Vec<String>,
     /// The upload limit per second; left out: none.
-    #[serde(default)]
     pub upload_limit: Option<Size>,
     /// zstd level, 1 to 19.
     #[serde(default = "defaults::level")]
@@ -164,36 +153,34 @@ pub enum Sealing {
 
 /// The section `schedule:`.
 #[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct ScheduleConfig {
     /// Crontab line.
-    #[serde(default = "defaults::hourly")]
     pub rounds: Crontab,
     /// The IANA name of the time zone, for backups and drills.
-    #[serde(default)]
     pub time_zone: Zone,
     /// Each scheduled time is shifted by a fixed part of this, so that clusters do not upload at
     /// the same time.
-    #[serde(default = "defaults::jitter", with = "holdfast_policies::duration")]
+    #[serde(with = "holdfast_policies::duration")]
     pub jitter: Duration,
     /// The pause after the first failed backup. It doubles with each failure.
-    #[serde(default = "defaults::first_pause", with = "holdfast_policies::duration")]
+    #[serde(with = "holdfast_policies::duration")]
     pub retry_after: Duration,
     /// The longest pause after a failed backup.
-    #[serde(default = "defaults::longest_pause", with = "holdfast_policies::duration")]
+    #[serde(with = "holdfast_policies::duration")]
     pub longest_retry: Duration,
 }
 
 /// The section `prune:`.
 #[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct PruneConfig {
     /// False: this agent deletes nothing; run `holdfast vault prune` instead.
-    #[serde(default = "defaults::yes", deserialize_with = "super::values::switch")]
+    #[serde(deserialize_with = "super::values::switch")]
     pub enabled: bool,
     /// The time between marking an object for deletion and deleting it: at least twice the longest
     /// restore.
-    #[serde(default = "defaults::prune_grace", with = "holdfast_policies::duration")]
+    #[serde(with = "holdfast_policies::duration")]
     pub grace: Duration,
 }
 
@@ -205,47 +192,39 @@ pub struct DrillConfig {
     pub schedule: Crontab,
     /// The etcd server to start. A name without a slash is looked up in PATH. Left out: the bundled
     /// server.
-    #[serde(default)]
     pub server_binary: Option<PathBuf>,
     /// The kube-apiserver to start on the restored member. A name without a slash is looked up in
     /// PATH. Left out: none.
-    #[serde(default)]
     pub api_server_binary: Option<PathBuf>,
     /// The API server's EncryptionConfiguration, which must open every value. Left out: the keys in
     /// the nodes' stored files.
-    #[serde(default)]
     pub encryption_config: Option<PathBuf>,
     /// Where the sandbox is created, with mode 0700. It needs as much space as the database. Left
     /// out: `drills` in the state directory.
-    #[serde(default)]
     pub directory: PathBuf,
     /// A drill that takes longer has failed.
-    #[serde(default = "defaults::drill", with = "holdfast_policies::duration")]
+    #[serde(with = "holdfast_policies::duration")]
     pub timeout: Duration,
 }
 
 /// The section `spool:`.
 #[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct SpoolConfig {
     /// A directory on any disk with room for the database. The data is encrypted under a key in
     /// memory. Left out: the state directory.
-    #[serde(default)]
     pub directory: Option<PathBuf>,
     /// The largest snapshot that is accepted.
-    #[serde(default = "defaults::spool")]
     pub size_limit: Size,
 }
 
 /// The section `log:`.
 #[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct LogConfig {
     /// `json` or `text`.
-    #[serde(default)]
     pub format: LogFormat,
     /// `error`, `warn`, `info`, `debug`, `trace`, or a filter such as `holdfast_vault=debug,info`.
-    #[serde(default = "defaults::log_level")]
     pub level: String,
 }
 
@@ -263,18 +242,18 @@ pub enum LogFormat {
 impl Default for ScheduleConfig {
     fn default() -> Self {
         ScheduleConfig {
-            rounds: defaults::hourly(),
+            rounds: "@hourly".to_owned().try_into().expect("@hourly is a crontab line"),
             time_zone: Zone::utc(),
-            jitter: defaults::jitter(),
-            retry_after: defaults::first_pause(),
-            longest_retry: defaults::longest_pause(),
+            jitter: Duration::from_secs(600),
+            retry_after: Duration::from_secs(30),
+            longest_retry: Duration::from_secs(900),
         }
     }
 }
 
 impl Default for PruneConfig {
     fn default() -> Self {
-        PruneConfig { enabled: true, grace: defaults::prune_grace() }
+        PruneConfig { enabled: true, grace: Duration::from_secs(72 * 3600) }
     }
 }
 
@@ -286,25 +265,25 @@ impl Default for DrillConfig {
             api_server_binary: None,
             encryption_config: None,
             directory: PathBuf::new(),
-            timeout: defaults::drill(),
+            timeout: Duration::from_secs(3600),
         }
     }
 }
 
 impl Default for SpoolConfig {
     fn default() -> Self {
-        SpoolConfig { directory: None, size_limit: defaults::spool() }
+        SpoolConfig { directory: None, size_limit: Size::from_bytes(16 << 30) }
     }
 }
 
 impl Default for LogConfig {
     fn default() -> Self {
-        LogConfig { format: LogFormat::Text, level: defaults::log_level() }
+        LogConfig { format: LogFormat::Text, level: "info".to_owned() }
     }
 }
 
 pub(super) mod defaults {
-    use super::{Crontab, Duration, PathBuf, Size};
+    use super::{Duration, PathBuf};
 
     pub(in crate::config) fn state() -> PathBuf {
         "/var/lib/holdfast".into()
@@ -335,32 +314,5 @@ pub(super) mod defaults {
     }
     pub(in crate::config) fn level() -> i32 {
         3
-    }
-    pub(in crate::config) fn hourly() -> Crontab {
-        "@hourly".to_owned().try_into().expect("@hourly is a crontab line")
-    }
-    pub(in crate::config) fn jitter() -> Duration {
-        Duration::from_secs(600)
-    }
-    pub(in crate::config) fn first_pause() -> Duration {
-        Duration::from_secs(30)
-    }
-    pub(in crate::config) fn longest_pause() -> Duration {
-        Duration::from_secs(900)
-    }
-    pub(in crate::config) fn yes() -> bool {
-        true
-    }
-    pub(in crate::config) fn prune_grace() -> Duration {
-        Duration::from_secs(72 * 3600)
-    }
-    pub(in crate::config) fn drill() -> Duration {
-        Duration::from_secs(3600)
-    }
-    pub(in crate::config) fn spool() -> Size {
-        Size::from_bytes(16 << 30)
-    }
-    pub(in crate::config) fn log_level() -> String {
-        "info".to_owned()
     }
 }

@@ -3,8 +3,8 @@
 //! Checks and reloads refuse them. An upgrade must stop no backups, so an agent that starts with
 //! one deletes nothing, and raises an alarm.
 
-use super::Config;
 use super::revision_log::LONGEST_WINDOW;
+use super::{Config, PruneConfig};
 use holdfast_policies::document::Node;
 use holdfast_policies::duration;
 use std::time::Duration;
@@ -45,7 +45,7 @@ impl Config {
                     log.window = as_months(log.window).min(LONGEST_WINDOW);
                 }
                 ("prune.grace", ..) => {
-                    self.prune.grace = self.prune.grace.max(super::defaults::prune_grace());
+                    self.prune.grace = self.prune.grace.max(PruneConfig::default().grace);
                 }
                 _ => {}
             }
