@@ -85,112 +85,102 @@ pub struct LastCopy {
 
 /// The agent's state.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", default)]
 pub struct AgentState {
     /// The newest head that was seen. A store that is behind it was rolled back.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub witness: Option<Witness>,
     /// The name of the witness's cluster, if it has one.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub cluster_name: String,
     /// When the last completed backup began, milliseconds since 1970; 0: never.
-    #[serde(default, rename = "lastRoundMs")]
+    #[serde(rename = "lastRoundMs")]
     pub last_backup_ms: i64,
     /// When the last attempt ended, milliseconds since 1970.
-    #[serde(default)]
     pub last_attempt_ms: i64,
     /// When the last completed backup began that read the member's whole database; 0: never.
-    #[serde(default)]
     pub last_whole_ms: i64,
     /// Attempts that failed since the last completed backup.
-    #[serde(default)]
     pub failures: u32,
     /// Why the last attempt failed; empty after a success.
-    #[serde(default)]
     pub last_error: String,
     /// When the last drill began, milliseconds since 1970.
-    #[serde(default)]
     pub last_drill_ms: i64,
     /// When the last search for orphans ran, milliseconds since 1970.
-    #[serde(default)]
     pub last_orphans_ms: i64,
     /// When all of the vault's revision log was last listed, milliseconds since 1970.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub last_log_check_ms: i64,
     /// The last copy to each replica, by its address.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub replicas: BTreeMap<String, LastCopy>,
     /// The longest recovery that a drill measured. A prune's grace period is at least twice as
     /// long.
-    #[serde(default)]
     pub longest_restore_ms: i64,
     /// The newest snapshot known to this agent.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotMark>,
     /// Verdicts on contested records, for the snapshots that have them.
-    #[serde(default)]
     pub verdicts: Vec<RecordVerdict>,
     /// Missing or damaged objects, until the chain no longer refers to them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub damaged: Vec<DamagedObject>,
     /// Members whose last snapshot stream failed.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failed_members: Vec<FailedMember>,
     /// The problems.
     #[serde(flatten)]
     pub problems: Problems,
     /// The beginning and the end of each hole in the window that the hooks were told of.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub holes: Vec<(i64, i64)>,
     /// The timeline in which this agent last saw its cluster.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub followed: Option<ClusterMark>,
     /// The agent's cluster and the vault's timeline, if another writer has caused a refusal.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub refused: Option<ClusterMark>,
     /// The agent's cluster, if it was refused because it may have lost the vault's data.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub unrelated: Option<ClusterMark>,
     /// A number that tells this agent's problems from those of other agents; 0: none yet.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub agent_id: u64,
     /// Whether a daemon has started here that records the revision log by default.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub has_logged_by_default: bool,
     /// Counts the passed drills, to choose what each proves beside the newest state.
-    #[serde(default)]
     pub drill_turn: u32,
     /// The last drill, if it failed. It stays over restarts, because the next drill may be a week
     /// away.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub drill_failure: Option<DrillFailure>,
     /// The first commit whose snapshot was not read back yet; `None`: all were.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub unverified_from: Option<u64>,
     /// Since when the agent has waited for its first completed backup, milliseconds since 1970; 0:
     /// there was one, or no agent has started yet.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub waiting_since_ms: i64,
     /// The last known values of the metrics.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub metrics: BTreeMap<String, i64>,
     /// When each current problem began, milliseconds since 1970.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub problems_since: BTreeMap<String, i64>,
     /// When the last attempt began, milliseconds since 1970; 0: not known.
-    #[serde(default)]
     pub last_started_ms: i64,
     /// For each hook, the kinds of the current problems that it was notified of.
-    #[serde(rename = "told", default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(rename = "told", skip_serializing_if = "BTreeMap::is_empty")]
     pub notified: BTreeMap<String, Vec<String>>,
     /// For each webhook, a hash of its URL.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub hook_urls: BTreeMap<String, String>,
     /// This agent's last results of the checks that other agents make too, the newest first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub observed: Vec<Observation>,
     /// The findings of others that still stood when this agent last read the vault.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub learned: Vec<Observation>,
 }
 
