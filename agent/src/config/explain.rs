@@ -6,14 +6,12 @@
 
 use super::fields::{FILE, Field, Form};
 use holdfast_policies::document::Document;
-use serde::de::{
-    DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Unexpected, Visitor,
-};
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use std::fmt;
 
 /// The first mistake: its line and column, from 1, and a description.
 pub(super) fn explain(document: &Document) -> Option<(usize, usize, String)> {
-    let whole = FieldValue { name: "", form: Form::Section(FILE), example: "" };
+    let whole = Field::new("", Form::Section(FILE), "");
     let error = whole.deserialize(document.deserializer()).err()?;
     let place = error.location()?;
     Some((place.line(), place.column(), without_place(&error.to_string())))
@@ -32,19 +30,7 @@ pub(super) fn line_of_section(text: &str, words: &str) -> Option<usize> {
     text.lines().position(begins).map(|index| index + 1)
 }
 
-/// A value and the field that it belongs to.
-#[derive(Clone, Copy)]
-struct FieldValue {
-    name: &'static str,
-    form: Form,
-    example: &'static str,
-}
-
-impl FieldValue {
-    fn of(field: &'static Field) -> FieldValue {
-        FieldValue { name: field.name, form: field.form, example: field.example }
-    }
-
+impl Field {
     fn wrong_kind<E: Error>(self, found: &str) -> E {
         let example = self.example;
         E::custom(match self.form {
@@ -91,7 +77,7 @@ fn shown(value: &str) -> String {
     if value.chars().count() <= 24 { format!("{value:?}") } else { "a longer text".to_owned() }
 }
 
-impl<'de> DeserializeSeed<'de> for FieldValue {
+impl<'de> DeserializeSeed<'de> for Field {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<(), D::Error> {
@@ -99,7 +85,7 @@ impl<'de> DeserializeSeed<'de> for FieldValue {
     }
 }
 
-impl<'de> Visitor<'de> for FieldValue {
+impl<'de> Visitor<'de> for Field {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -158,7 +144,7 @@ impl<'de> Visitor<'de> for FieldValue {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
         if let Form::Sections(fields) = self.form {
-            let item = FieldValue { form: Form::Section(fields), ..self };
+            let item = Field { form: Form::Section(fields), ..self };
             while items.next_element_seed(item)?.is_some() {}
             return Ok(());
         }
@@ -173,12 +159,8 @@ impl<'de> Visitor<'de> for FieldValue {
         };
         let mut seen: Vec<&str> = Vec::new();
         while let Some(field) = entries.next_key_seed(FieldName { fields, seen: &seen })? {
-            if let Some(field) = field {
-                seen.push(field.name);
-                entries.next_value_seed(FieldValue::of(field))?;
-            } else {
-                entries.next_value::<IgnoredAny>()?;
-            }
+            seen.push(field.name);
+            entries.next_value_seed(*field)?;
         }
         match fields.iter().find(|field| field.needed && !seen.contains(&field.name)) {
             Some(Field { name, example, .. }) => Err(A::Error::custom(format!(
@@ -190,7 +172,7 @@ impl<'de> Visitor<'de> for FieldValue {
 }
 
 /// An item of a list of texts.
-struct Item(FieldValue);
+struct Item(Field);
 
 impl<'de> DeserializeSeed<'de> for Item {
     type Value = ();
@@ -235,7 +217,7 @@ struct FieldName<'s> {
 }
 
 impl<'de> DeserializeSeed<'de> for FieldName<'_> {
-    type Value = Option<&'static Field>;
+    type Value = &'static Field;
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
         from.deserialize_any(self)
@@ -243,14 +225,10 @@ impl<'de> DeserializeSeed<'de> for FieldName<'_> {
 }
 
 impl<'de> Visitor<'de> for FieldName<'_> {
-    type Value = Option<&'static Field>;
+    type Value = &'static Field;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a field's name")
-    }
-
-    fn visit_u64<E: Error>(self, value: u64) -> Result<Self::Value, E> {
-        Err(E::invalid_type(Unexpected::Unsigned(value), &self))
     }
 
     fn visit_str<E: Error>(self, name: &str) -> Result<Self::Value, E> {
@@ -258,7 +236,7 @@ impl<'de> Visitor<'de> for FieldName<'_> {
             return Err(E::custom(format!("{name}: this field is given twice; remove one")));
         }
         if let Some(field) = self.fields.iter().find(|field| field.name == name) {
-            return Ok(Some(field));
+            return Ok(field);
         }
         let name = shown(name);
         let name = name.trim_matches('"');

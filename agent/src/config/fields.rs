@@ -19,7 +19,7 @@ pub(super) struct Field {
 }
 
 impl Field {
-    const fn new(name: &'static str, form: Form, example: &'static str) -> Field {
+    pub(super) const fn new(name: &'static str, form: Form, example: &'static str) -> Field {
         Field { name, form, example, needed: false, is_default: false, about: "" }
     }
 
