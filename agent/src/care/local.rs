@@ -2,23 +2,19 @@
 
 use crate::config::machine;
 use holdfast_api::etcdserverpb::Member;
+use holdfast_core::disk::free_bytes;
 use holdfast_restore::control_plane::files::Disk;
 use holdfast_restore::control_plane::layout::Layout;
 use holdfast_restore::node::Command;
 use holdfast_restore::recover::is_local_url;
 use holdfast_vault::care::Room;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 #[derive(Default)]
 pub(super) struct Local {
     /// The free disk space of each member on this machine. The member that was asked comes first.
     pub(super) rooms: Vec<Room>,
     pub(super) quota: Option<u64>,
-}
-
-/// The bytes that a user other than root may still write below `path`.
-pub(super) fn free_bytes(path: &Path) -> Option<u64> {
-    rustix::fs::statvfs(path).ok().map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
 impl Local {

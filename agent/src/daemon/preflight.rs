@@ -13,6 +13,7 @@ use crate::vaults::manual_prune::with_configuration;
 use crate::vaults::{self, VaultPlace};
 use futures::future::join_all;
 use holdfast_api::client::Member;
+use holdfast_core::disk::free_bytes;
 use holdfast_kube::encryption::{Key, keys_in};
 use holdfast_policies::outcome::{Caveat, Kind};
 use holdfast_restore::control_plane::collect::{Wanted, collect};
@@ -303,7 +304,7 @@ fn directory(check: &str, path: &Path) -> Finding {
         let advice = "give it to the agent's user, or run this check as that user";
         return Finding::fail(check, detail, advice);
     }
-    let free = free_bytes(there);
+    let free = free_bytes(there).unwrap_or(u64::MAX);
     let made = if there == path { "" } else { "; it will be created when it is needed" };
     let detail = format!("{}: {} MiB free{made}", path.display(), free >> 20);
     if free < LITTLE_SPACE_BYTES {
@@ -312,11 +313,6 @@ fn directory(check: &str, path: &Path) -> Finding {
         return Finding::warn(check, detail, advice);
     }
     Finding::pass(check, detail)
-}
-
-fn free_bytes(folder: &Path) -> u64 {
-    let space = rustix::fs::statvfs(folder);
-    space.map_or(u64::MAX, |space| space.f_bavail.saturating_mul(space.f_frsize))
 }
 
 /// Checks a program. A name without a slash is looked up in PATH.
@@ -369,7 +365,7 @@ pub(super) async fn members(config: &Config) -> Vec<Finding> {
     // The findings of this machine already say why there is no client.
     let Ok(client) = survey::connect(&config.etcd) else { return Vec::new() };
     let statuses = join_all(client.members().iter().map(Member::status)).await;
-    let room = free_bytes(existing(config.spool_directory()));
+    let room = free_bytes(existing(config.spool_directory())).unwrap_or(u64::MAX);
     let finding = |(member, status): (&Member, Result<_, _>)| {
         let check = format!("etcd {}", member.endpoint());
         let status: holdfast_api::etcdserverpb::StatusResponse = match status {

@@ -44,7 +44,7 @@ impl Users {
 }
 
 /// The names of the users, and those of the roles.
-pub(super) async fn names(member: &Member) -> Result<[Vec<Vec<u8>>; 2], ClientError> {
+pub(crate) async fn names(member: &Member) -> Result<[Vec<Vec<u8>>; 2], ClientError> {
     let users = member.check("UserList", member.auth().user_list(AuthUserListRequest {}).await)?;
     let roles = member.check("RoleList", member.auth().role_list(AuthRoleListRequest {}).await)?;
     Ok([users.users, roles.roles])

@@ -3,7 +3,6 @@
 
 use super::Error;
 use crate::care::cluster::needed_room;
-use crate::care::local::free_bytes;
 use crate::config::EtcdConfig;
 use crate::env::WallClock;
 use crate::etcd::stream::{self, Deadlines};
@@ -11,6 +10,7 @@ use holdfast_api::client::Member;
 use holdfast_api::etcdserverpb::SnapshotRequest;
 use holdfast_bolt::Db;
 use holdfast_core::buckets::KEY;
+use holdfast_core::disk::free_bytes;
 use holdfast_core::record::{KeyValue, Record};
 use holdfast_restore::spool::{Spool, SpoolWriter};
 use holdfast_restore::text;

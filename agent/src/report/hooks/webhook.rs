@@ -8,6 +8,7 @@ use super::formats::Request;
 use crate::config::{Format, Receiver};
 use holdfast_api::client::Network;
 use holdfast_policies::document::read_text;
+use holdfast_restore::text::causes;
 use holdfast_vault::access::sha256;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use reqwest::redirect::Policy;
@@ -182,18 +183,4 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
         return Err(format!("{}: larger than 1 MiB", path.display()));
     }
     std::fs::read(path).map_err(wrong)
-}
-
-/// The error's message with those of its causes, because the outermost one says little.
-fn causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let words = error.to_string();
-        if !text.contains(&words) {
-            text = format!("{text}: {words}");
-        }
-        cause = error.source();
-    }
-    text
 }

@@ -5,10 +5,10 @@
 
 use crate::etcd::leases::{self, KnownLeases};
 use crate::etcd::member::MemberStatus;
-use crate::etcd::users::Users;
+use crate::etcd::users::{self, Users};
 use crate::snapshot::audit::AuditError;
 use holdfast_api::client::{ClientError, Member};
-use holdfast_api::etcdserverpb::{AuthRoleListRequest, AuthUserListRequest, MemberListRequest};
+use holdfast_api::etcdserverpb::MemberListRequest;
 use holdfast_core::buckets::{LEASE, Lease, META, SmallBuckets};
 use holdfast_core::meta::{CONSISTENT_INDEX, FINISHED_COMPACT_REV, SCHEDULED_COMPACT_REV};
 use holdfast_core::revision::Revision;
@@ -111,7 +111,5 @@ async fn has_accounts(member: &Member, facts: &Facts) -> Result<bool, ClientErro
     if facts.user_count > 0 || facts.role_count > 0 {
         return Ok(true);
     }
-    let users = member.check("UserList", member.auth().user_list(AuthUserListRequest {}).await)?;
-    let roles = member.check("RoleList", member.auth().role_list(AuthRoleListRequest {}).await)?;
-    Ok(!users.users.is_empty() || !roles.roles.is_empty())
+    Ok(users::names(member).await?.iter().any(|names| !names.is_empty()))
 }
