@@ -107,17 +107,6 @@ enum Ended {
     Abandoned(Option<Box<Worker>>),
 }
 
-/// Why the loop continues.
-enum Wakeup {
-    Timer,
-    /// `None`: the thread panicked.
-    Job(Option<Ended>),
-    Request(PendingRequest<Request>),
-    Signal,
-    Hangup,
-    Examined(Box<Option<Accepted>>),
-}
-
 impl Daemon {
     /// A daemon that has locked its state directory.
     pub fn new(
@@ -283,26 +272,18 @@ impl Daemon {
         }
         let pause = self.pause().min(watchdog.unwrap_or(LONGEST_WAIT));
         let job = OptionFuture::from(self.running.as_mut().map(|running| &mut running.ended));
-        let woken = tokio::select! {
-            Some(ended) = job => Wakeup::Job(ended.ok()),
-            Some(()) = signals.terminate.recv() => Wakeup::Signal,
-            Some(()) = signals.hangup.recv(), if self.accepted.is_none() => Wakeup::Hangup,
-            Some(done) = self.examined.join_next() => Wakeup::Examined(done.ok().flatten().into()),
-            Some(request) = requests.recv() => Wakeup::Request(request),
-            () = self.link.backup_wanted.notified() => return Event::BackupRequested,
-            () = self.context.shared.changed.notified() => Wakeup::Timer,
-            () = tokio::time::sleep(pause) => Wakeup::Timer,
-        };
-        match woken {
-            Wakeup::Timer => Event::Wake,
-            Wakeup::Signal => {
+        tokio::select! {
+            Some(ended) = job => self.finished(ended.ok()),
+            Some(()) = signals.terminate.recv() => {
                 self.is_stopping = true;
                 Event::Terminate
             }
-            Wakeup::Hangup => self.examine(None),
-            Wakeup::Examined(accepted) => self.end_for(*accepted),
-            Wakeup::Job(ended) => self.finished(ended),
-            Wakeup::Request(request) => self.handle_request(request),
+            Some(()) = signals.hangup.recv(), if self.accepted.is_none() => self.examine(None),
+            Some(done) = self.examined.join_next() => self.end_for(done.ok().flatten()),
+            Some(request) = requests.recv() => self.handle_request(request),
+            () = self.link.backup_wanted.notified() => Event::BackupRequested,
+            () = self.context.shared.changed.notified() => Event::Wake,
+            () = tokio::time::sleep(pause) => Event::Wake,
         }
     }
 
@@ -383,6 +364,7 @@ impl Daemon {
         until.clamp(Duration::from_millis(5), LONGEST_WAIT)
     }
 
+    /// `None`: the job's thread panicked.
     fn finished(&mut self, ended: Option<Ended>) -> Event {
         let job = self.running.take().expect("only a running job ends").job;
         let (ending, answer) = match ended {
