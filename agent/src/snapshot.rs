@@ -32,7 +32,6 @@ mod whole;
 
 pub use crate::admission::Refusal;
 pub use error::BackupError;
-pub(crate) use error::chain_kind;
 pub use shortfall::{Cause, Shortfall};
 pub use take::MemberSnapshot;
 

@@ -61,14 +61,24 @@ pub(crate) enum BackupRequest {
 /// The result of a job.
 #[derive(Debug)]
 pub struct JobResult {
-    /// The job.
-    pub job: Job,
     /// How it ended.
     pub ending: Ending,
     /// The report of a completed backup.
     pub report: Option<BackupReport>,
     /// The error of a failed job.
     pub error: Option<String>,
+}
+
+impl JobResult {
+    fn ended(ending: Ending) -> JobResult {
+        JobResult { ending, report: None, error: None }
+    }
+
+    /// A job that has failed with this error, or else is done.
+    fn of(error: Option<String>) -> JobResult {
+        let ending = if error.is_some() { Ending::Failed } else { Ending::Done };
+        JobResult { ending, report: None, error }
+    }
 }
 
 impl Worker {
@@ -175,8 +185,7 @@ impl Worker {
     /// Fails while the last drill's failure stands, and succeeds once a drill has passed elsewhere.
     fn check_drills(&self) -> JobResult {
         let stands = self.context.shared.lock().state.drill_failure.is_some();
-        let ending = if stands { Ending::Failed } else { Ending::Done };
-        JobResult { job: Job::DrillCheck, ending, report: None, error: None }
+        JobResult::ended(if stands { Ending::Failed } else { Ending::Done })
     }
 }
 
@@ -207,7 +216,7 @@ fn left_to_others(job: Job, ending: Ending) -> JobResult {
         Ending::Postponed => tracing::info!(%job, "Waiting for another agent to do this job."),
         _ => tracing::info!(%job, "Another agent has done this job."),
     }
-    JobResult { job, ending, report: None, error: None }
+    JobResult::ended(ending)
 }
 
 fn job_label(job: Job) -> &'static str {

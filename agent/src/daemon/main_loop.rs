@@ -377,7 +377,6 @@ impl Daemon {
                 }
                 let answer = self.answer_of(&done, worker.backup_failure);
                 self.worker = Some(worker);
-                assert_eq!(done.job, job, "the job that ran is the one that ended");
                 (done.ending, answer)
             }
             Some(Ended::Abandoned(worker)) => {

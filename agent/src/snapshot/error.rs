@@ -238,7 +238,7 @@ fn is_outage(error: &ChainError) -> bool {
 }
 
 /// The kind of a chain's failure, as the metrics show it.
-pub(crate) fn chain_kind(error: &ChainError) -> &'static str {
+fn chain_kind(error: &ChainError) -> &'static str {
     match error {
         // A folder whose disk is not mounted looks like a vault without commits.
         ChainError::Store(_)

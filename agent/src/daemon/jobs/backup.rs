@@ -4,7 +4,7 @@
 use super::fallback_check::LaterBackup;
 use super::{BackupRequest, JobResult, Worker};
 use crate::config::sandbox;
-use crate::daemon::cycle::{Ending, Job};
+use crate::daemon::cycle::Ending;
 use crate::etcd::contested::Side;
 use crate::failure;
 use crate::log::Role;
@@ -56,7 +56,7 @@ impl Worker {
                     let is_known = found.is_ok();
                     self.record_search(number, found);
                     if is_known {
-                        self.skip_searched(number);
+                        self.context.shared.lock().state.skip_searched(number);
                     }
                 }
                 if error.is_full() && self.context.config.prune.enabled {
@@ -213,7 +213,7 @@ impl Worker {
         let needs_recovery_key =
             report.alarms.iter().any(|alarm| alarm.kind == Kind::RecoveryKeyOnly);
         let ending = if needs_recovery_key { Ending::RecoveryKeyOnly } else { Ending::Done };
-        JobResult { job: Job::Backup, ending, report: Some(report), error: None }
+        JobResult { ending, report: Some(report), error: None }
     }
 
     fn backup_failed(&mut self, error: &BackupError) -> JobResult {
@@ -245,7 +245,7 @@ impl Worker {
         // Counted last, so that everything else is up to date for a reader that waits for the
         // count.
         metrics.failed("round", error.kind());
-        JobResult { job: Job::Backup, ending: Ending::Failed, report: None, error: Some(text) }
+        JobResult::of(Some(text))
     }
 }
 

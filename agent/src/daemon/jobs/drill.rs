@@ -6,7 +6,6 @@
 
 use super::{JobResult, Worker};
 use crate::config::DrillConfig;
-use crate::daemon::cycle::{Ending, Job};
 use crate::report::metrics::seconds;
 use crate::report::state::{DrillFailure, DrillTarget};
 use crate::stores::{files, findings};
@@ -36,23 +35,13 @@ impl Worker {
         current.state.drill_turn = current.state.drill_turn.wrapping_add(failure.is_none().into());
         current.state.drill_failure = failure;
         drop(current);
-        match text {
-            None => {
-                context.metrics.done("drill");
-                JobResult { job: Job::Drill, ending: Ending::Done, report: None, error: None }
-            }
-            Some(error) => {
-                let kind = if report.is_ok() { "level" } else { "undone" };
-                context.metrics.failed("drill", kind);
-                tracing::error!(error, "Drill FAILED.");
-                JobResult {
-                    job: Job::Drill,
-                    ending: Ending::Failed,
-                    report: None,
-                    error: Some(error),
-                }
-            }
+        if let Some(error) = &text {
+            context.metrics.failed("drill", if report.is_ok() { "level" } else { "undone" });
+            tracing::error!(error, "Drill FAILED.");
+        } else {
+            context.metrics.done("drill");
         }
+        JobResult::of(text)
     }
 
     /// Drills the newest state and then one further target. Gives the last report, and sets

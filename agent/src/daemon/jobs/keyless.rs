@@ -15,7 +15,6 @@ use super::fallback_check::{FallbackChains, LaterBackup, Listing};
 use super::fallback_pause::Wait;
 use super::{JobResult, Worker};
 use crate::context::Context;
-use crate::daemon::cycle::{Ending, Job};
 use crate::report::metrics::seconds;
 use crate::report::problems::{Alarm, Kind};
 use crate::report::state::AgentState;
@@ -70,8 +69,7 @@ impl Worker {
                 );
             }
         }
-        let ending = if error.is_none() { Ending::Done } else { Ending::Failed };
-        JobResult { job: Job::Rewrap, ending, report: None, error }
+        JobResult::of(error)
     }
 
     pub(super) async fn check_fallback_chains(

@@ -1,10 +1,9 @@
 //! Merges the revision log up to the newest snapshot into packs. That needs no right to delete.
 
 use super::{JobResult, Worker};
-use crate::daemon::cycle::{Ending, Job};
 use crate::log::Role;
 use crate::report::problems::Kind;
-use crate::snapshot::{BackupError, chain_kind};
+use crate::snapshot::BackupError;
 use crate::vaults::packing;
 use holdfast_policies::duration::millis;
 use holdfast_vault::Vault;
@@ -39,16 +38,12 @@ impl Worker {
                 );
             }
             Err(error) => {
-                let kind = match &error {
-                    BackupError::Chain(error) => chain_kind(error),
-                    error => error.kind(),
-                };
+                let kind = error.kind();
                 context.metrics.failed("pack", kind);
                 tracing::error!(kind, %error, "Cannot pack the revision log.");
             }
         }
         context.shared.set_problem(Kind::Pack, "", error.clone());
-        let ending = if error.is_some() { Ending::Failed } else { Ending::Done };
-        JobResult { job: Job::Pack, ending, report: None, error }
+        JobResult::of(error)
     }
 }

@@ -7,8 +7,7 @@
 
 use super::{JobResult, Worker};
 use crate::context::{Context, Tenure};
-use crate::daemon::cycle::{Ending, Job};
-use crate::snapshot::{BackupError, chain_kind};
+use crate::snapshot::BackupError;
 use crate::stores::findings;
 use crate::vaults::manual_prune::UNUSABLE_POLICY;
 use holdfast_policies::prune::Grace;
@@ -68,7 +67,7 @@ impl Worker {
             }
             Ok(Pruned::Done { report: Box::new(report), orphans: options.orphans })
         };
-        let pruned = context.vault.lend(prune).await;
+        let pruned = context.vault.lend::<_, BackupError>(prune).await;
         let metrics = &self.context.metrics;
         let (kind, text) = match pruned {
             Ok(Pruned::WithoutPolicy(reason)) => {
@@ -79,19 +78,17 @@ impl Worker {
                     self.pruned(&report, orphans.then_some(now_ms));
                     let Some(reason) = report.unsound_packs.first() else {
                         metrics.done("prune");
-                        let (job, ending) = (Job::Prune, Ending::Done);
-                        return JobResult { job, ending, report: None, error: None };
+                        return JobResult::of(None);
                     };
                     ("chain", format!("the log objects of a damaged pack stay: {reason}"))
                 }
                 Some(reason) => ("clocks", format!("nothing was deleted: {reason}")),
             },
-            Err(BackupError::Chain(error)) => (chain_kind(&error), error.to_string()),
             Err(error) => (error.kind(), error.to_string()),
         };
         metrics.failed("prune", kind);
         tracing::error!(kind, error = text, "Prune failed.");
-        JobResult { job: Job::Prune, ending: Ending::Failed, report: None, error: Some(text) }
+        JobResult::of(Some(text))
     }
 
     fn pruned(&self, report: &PruneReport, orphans_ms: Option<i64>) {

@@ -31,11 +31,6 @@ impl Worker {
     pub(super) fn clear_unverified(&self) {
         self.context.shared.lock().state.unverified_from = None;
     }
-
-    /// Records that snapshot `number` was searched for damage, and all before it were verified.
-    pub(super) fn skip_searched(&self, number: u64) {
-        self.context.shared.lock().state.skip_searched(number);
-    }
 }
 
 impl AgentState {
