@@ -11,8 +11,9 @@ use futures::future::join_all;
 use holdfast_policies::health::Check;
 use holdfast_vault::format::ClusterId;
 use holdfast_vault::hidden::Hidden;
-use holdfast_vault::locks::{LockError, LockPolicy, Locker, lock_margin_ms};
+use holdfast_vault::locks::{LockPolicy, Locker, lock_margin_ms};
 use holdfast_vault::{Vault, status};
+use std::error::Error;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -20,14 +21,6 @@ use tokio::time::Instant;
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 /// The shortest pause after a failure, and while a replica is catching up.
 const SOON: Duration = Duration::from_secs(1);
-
-#[derive(Debug, thiserror::Error)]
-enum Failure {
-    #[error(transparent)]
-    Open(#[from] OpenError),
-    #[error(transparent)]
-    Lock(#[from] LockError),
-}
 
 /// The locks of one store.
 struct LockedStore<'a> {
@@ -145,7 +138,7 @@ impl LockedStore<'_> {
     }
 
     /// Reads the chain, and makes a pass if it has changed or one is due.
-    async fn look(&mut self) -> Result<(), Failure> {
+    async fn look(&mut self) -> Result<(), Box<dyn Error>> {
         let Some(cluster) =
             self.context.vault.witness().and_then(|known| known.cluster.parse().ok())
         else {
