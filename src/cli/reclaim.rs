@@ -9,7 +9,8 @@ use super::{now_ms, runtime};
 use anyhow::{Context, anyhow};
 use clap::Args;
 use holdfast_agent::care::reclaim::{Backup, Error, Plan, Reclaim};
-use holdfast_agent::daemon::run::once_for_reclaim;
+use holdfast_agent::daemon::jobs::BackupRequest;
+use holdfast_agent::daemon::run::run_once;
 use holdfast_agent::report::state::Lock;
 use holdfast_agent::snapshot::BackupReport;
 use holdfast_agent::{Config, Parts, vaults};
@@ -94,7 +95,7 @@ pub(crate) fn run(arguments: &ReclaimArguments, outcome: &Outcome) -> anyhow::Re
 
 async fn back_up(config: &Config) -> Result<BackupReport, Error> {
     let (_never, signals) = tokio::sync::mpsc::channel(1);
-    match once_for_reclaim(config.clone(), Parts::new(connect()), signals).await? {
+    match run_once(config.clone(), Parts::new(connect()), signals, BackupRequest::Reclaim).await? {
         holdfast_agent::RunEnd::Backup(report) => Ok(*report),
         holdfast_agent::RunEnd::Stopped => Err("the backup was stopped".into()),
     }

@@ -50,7 +50,8 @@ pub struct Worker {
 
 /// A backup that an operator has asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum BackupRequest {
+pub enum BackupRequest {
+    /// As by the schedule.
     Plain,
     /// For `reclaim`. It is admitted even if the full cluster cannot be told from a copy.
     Reclaim,

@@ -230,18 +230,6 @@ pub async fn once(
     run_once(config, parts, terminate, BackupRequest::Plain).await
 }
 
-/// Runs the one backup that `holdfast reclaim` needs, without a prune.
-///
-/// # Errors
-/// As [`once`].
-pub async fn once_for_reclaim(
-    config: Config,
-    parts: Parts,
-    terminate: mpsc::Receiver<()>,
-) -> Result<RunEnd, AgentError> {
-    run_once(config, parts, terminate, BackupRequest::Reclaim).await
-}
-
 /// Waits for the agent of a member of `holdfast run`, since only it knows whether the member has
 /// started on old data. Without that agent, a backup needs a serving endpoint and a member that has
 /// checked its start.
@@ -271,8 +259,12 @@ async fn wait_for_agent_of_member(config: &Config) -> Result<(), AgentError> {
     Err(AgentError::Refused(reason.to_owned()))
 }
 
+/// Runs the one backup of `request`. For `holdfast reclaim`, no prune follows it.
+///
+/// # Errors
+/// As [`once`].
 #[holdfast_vault::boxed(?Send)]
-async fn run_once(
+pub async fn run_once(
     config: Config,
     parts: Parts,
     mut terminate: mpsc::Receiver<()>,
