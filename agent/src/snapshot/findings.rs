@@ -11,7 +11,6 @@ use crate::admission::Refusal;
 use crate::etcd::hash;
 use crate::etcd::member::Choice;
 use crate::report::problems::{Alarm, Kind};
-use holdfast_api::client::Client;
 use holdfast_vault::format::ObjectId;
 use holdfast_vault::proto::CatalogueEntry;
 use holdfast_vault::snapshot::{Finding, Outcome, Summary};
@@ -31,7 +30,6 @@ pub(super) const MOST_FINDINGS: usize = 10;
 
 /// Adds an alarm for each finding, and one if the HashKV differs. Gives whether the hash was equal.
 pub(super) async fn raise_alarms(
-    client: &Client,
     taken: &MemberSnapshot,
     summary: &Summary,
     alarms: &mut Vec<Alarm>,
@@ -48,7 +46,7 @@ pub(super) async fn raise_alarms(
     match taken.content.hashes() {
         Some((asked, computed)) if computed != asked.hash => {
             let endpoint = &taken.choice.endpoint;
-            let others = hash::other_hashes(client, &taken.choice, &asked).await.join("; ");
+            let others = hash::other_hashes(&taken.client, &taken.choice, &asked).await.join("; ");
             let (revision, answered) = (asked.revision, asked.hash);
             let text = format!(
                 "snapshot {number}: HashKV at revision {revision} is {computed:08x} in what \

@@ -57,7 +57,7 @@ impl Backup<'_> {
         started_ms.insert(own, own_ms);
         // No process has given a snapshot from the log.
         let has_given = !matches!(taken.content, Content::Log(_))
-            && own_ms.is_some_and(|own_ms| own_ms < taken.taken_ms() - 1000);
+            && own_ms.is_some_and(|own_ms| own_ms < taken.taken_ms - 1000);
         Ok(Processes {
             snapshot: (facts.revision, facts.taken_ms),
             term: facts.raft_term,

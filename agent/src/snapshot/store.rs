@@ -41,7 +41,7 @@ impl Backup<'_> {
             (summary.as_ref().map(|one| one.number), summary.as_ref().map(lost_objects));
         if let Some(summary) = &summary {
             self.first_commit.get_or_init(|| summary.number);
-            hash_equal = raise_alarms(&taken.client, taken, summary, &mut alarms).await;
+            hash_equal = raise_alarms(taken, summary, &mut alarms).await;
             verdicts = self.decide_contested(vault, (taken, &agreement.voters), summary).await;
         }
         for ((main, sub), verdict) in &verdicts {
@@ -82,7 +82,7 @@ impl Backup<'_> {
             stored: summary.is_some(),
             whole: taken.is_whole(),
             is_confirmed: taken.reached && summary.is_some(),
-            stream_bytes: taken.stream_bytes(),
+            stream_bytes: taken.stream_bytes,
             endpoint: taken.choice.endpoint.clone(),
             hash_equal,
             alarms,
@@ -214,7 +214,7 @@ impl Backup<'_> {
         let mut verdicts = Vec::new();
         for versions in stored {
             let Some(record) = taken.content.record(versions.revision) else { continue };
-            let (source, newest) = (&taken.choice, taken.revision());
+            let (source, newest) = (&taken.choice, taken.revision);
             let verdict = contested::ask_voters(members, source, &record, &versions, newest).await;
             self.metrics.contested(verdict.side.label());
             verdicts.push((versions.revision, verdict));

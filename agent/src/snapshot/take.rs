@@ -41,9 +41,12 @@ pub struct MemberSnapshot {
     /// A message for each of etcd's CORRUPT alarms.
     pub(super) alarms: Vec<String>,
 
-    stream_bytes: u64,
-    revision: i64,
-    taken_ms: i64,
+    /// The size of the stream.
+    pub(crate) stream_bytes: u64,
+    /// The member's revision.
+    pub(crate) revision: i64,
+    /// When its stream began, milliseconds since 1970.
+    pub(crate) taken_ms: i64,
     pub(super) stop: Stop,
     pub(super) guard: StopOnDrop,
 }
@@ -100,21 +103,6 @@ pub(super) struct Target {
 }
 
 impl MemberSnapshot {
-    /// The member's revision.
-    pub fn revision(&self) -> i64 {
-        self.revision
-    }
-
-    /// When its stream began, milliseconds since 1970.
-    pub fn taken_ms(&self) -> i64 {
-        self.taken_ms
-    }
-
-    /// The size of the stream.
-    pub fn stream_bytes(&self) -> u64 {
-        self.stream_bytes
-    }
-
     /// Whether the member's whole database was read.
     pub fn is_whole(&self) -> bool {
         matches!(self.content, Content::Whole(_))

@@ -231,7 +231,7 @@ impl Worker {
         let context = self.context.clone();
         let backups = &context.backups;
         let next = |waiting: &MemberSnapshot| {
-            let taken = Timestamp::from_millisecond(waiting.taken_ms()).ok();
+            let taken = Timestamp::from_millisecond(waiting.taken_ms).ok();
             taken.and_then(|taken| backups.next_after(taken))
         };
         let replaced_at = self.keyless.waiting.as_ref().and_then(next);
@@ -255,7 +255,7 @@ impl Worker {
             }
         }
         let waiting = self.keyless.waiting.as_ref().expect("one was there or was taken");
-        context.metrics.waiting.set(seconds(waiting.taken_ms()));
+        context.metrics.waiting.set(seconds(waiting.taken_ms));
         let directory = context.config.spool_directory();
         let until = match next(waiting) {
             Some(next) => format!("; the backup at {next:.0} replaces it"),
@@ -263,9 +263,9 @@ impl Worker {
         };
         Ok(format!(
             "Revision {} waits in the spool in {} ({} MiB) and is lost if the agent stops{until}",
-            waiting.revision(),
+            waiting.revision,
             directory.display(),
-            waiting.stream_bytes().div_ceil(1 << 20),
+            waiting.stream_bytes.div_ceil(1 << 20),
         ))
     }
 }

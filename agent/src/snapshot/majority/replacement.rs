@@ -59,7 +59,7 @@ impl Backup<'_> {
         let logged = HistoryEnd::of(vault, &Log::list_ends(vault.chain()).await?).await?.0.revision;
         let stored = vault.chain().catalogue().latest().map_or(0, |latest| latest.revision);
         let now = self.agreement().await?.voters.revision(taken.choice.status.member_id).await;
-        Ok(now.unwrap_or(taken.revision()) < logged.max(stored))
+        Ok(now.unwrap_or(taken.revision) < logged.max(stored))
     }
 
     /// Makes the alarms advise keeping the data of outvoted and `silent` members.
