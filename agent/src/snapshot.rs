@@ -168,6 +168,19 @@ impl<'a> Backup<'a> {
         }
     }
 
+    /// A backup into a fallback chain. Of the state it has only the failed members, because the
+    /// rest is about the cluster's own chain.
+    pub(crate) fn for_fallback(
+        context: &'a Context,
+        link: &'a LogLink,
+        checksums: &'a RefCell<Option<Arc<Checksums>>>,
+        now_ms: i64,
+    ) -> Backup<'a> {
+        let failed_members = context.shared.lock().state.failed_members.clone();
+        let state = AgentState { failed_members, ..AgentState::default() };
+        Backup::new(context, link, checksums, state, now_ms)
+    }
+
     fn plan(&self, has_left_log: bool, has_incident: bool) -> Plan {
         let since_ms = self.now_ms.checked_sub(self.state.last_whole_ms);
         let plan = plan::plan(&Situation {

@@ -14,10 +14,8 @@ use super::backup::run_or_store_waiting;
 use super::fallback_check::{FallbackChains, LaterBackup, Listing};
 use super::fallback_pause::Wait;
 use super::{JobResult, Worker};
-use crate::context::Context;
 use crate::report::metrics::seconds;
 use crate::report::problems::{Alarm, Kind};
-use crate::report::state::AgentState;
 use crate::snapshot::{Backup, BackupError, BackupReport, MemberSnapshot};
 use crate::vaults::{self, OpenError};
 use holdfast_vault::keys::Keyring;
@@ -170,13 +168,7 @@ impl Worker {
         }
         let Keyless { fallback, waiting, earlier, .. } = &mut self.keyless;
         let fallback = fallback.as_mut().expect("the fallback chain was begun above");
-        let backup = Backup::new(
-            &context,
-            &self.link,
-            &self.checksums,
-            state_for_fallback(&context),
-            now_ms,
-        );
+        let backup = Backup::for_fallback(&context, &self.link, &self.checksums, now_ms);
         let mut report = match waiting.as_ref() {
             Some(waiting) if begins => backup.run_with(fallback, waiting).await?,
             waiting => run_or_store_waiting(&backup, fallback, waiting).await?,
@@ -236,13 +228,7 @@ impl Worker {
         };
         let replaced_at = self.keyless.waiting.as_ref().and_then(next);
         if replaced_at.is_none_or(|next| next.as_millisecond() <= now_ms) {
-            let backup = Backup::new(
-                &context,
-                &self.link,
-                &self.checksums,
-                state_for_fallback(&context),
-                now_ms,
-            );
+            let backup = Backup::for_fallback(&context, &self.link, &self.checksums, now_ms);
             match (backup.take().await, &self.keyless.waiting) {
                 (Ok(taken), _) => self.keyless.waiting = Some(taken),
                 (Err(error), None) => return Err(error),
@@ -268,11 +254,4 @@ impl Worker {
             waiting.stream_bytes.div_ceil(1 << 20),
         ))
     }
-}
-
-/// The state for a backup into a fallback chain. It keeps only the failed members, because the rest
-/// is about the cluster's own chain.
-fn state_for_fallback(context: &Context) -> AgentState {
-    let failed_members = context.shared.lock().state.failed_members.clone();
-    AgentState { failed_members, ..AgentState::default() }
 }
