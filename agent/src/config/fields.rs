@@ -445,23 +445,7 @@ pub(super) fn nearest(name: &str, fields: &'static [Field]) -> Option<&'static s
     };
     let name = plain(name);
     let names = fields.iter().map(|field| field.name);
-    let near = names.map(|known| (distance(&name, &plain(known)), known)).min()?;
+    let near = names.map(|known| (strsim::levenshtein(&name, &plain(known)), known)).min()?;
     let few = 1 + near.1.len() / 5;
     (near.0 <= few).then_some(near.1)
-}
-
-/// The number of letters that must be inserted, deleted or changed.
-fn distance(one: &str, other: &str) -> usize {
-    let other: Vec<char> = other.chars().collect();
-    let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (at, letter) in one.chars().take(64).enumerate() {
-        let mut diagonal = row[0];
-        row[0] = at + 1;
-        for (index, expected) in other.iter().enumerate() {
-            let changed = diagonal + usize::from(letter != *expected);
-            diagonal = row[index + 1];
-            row[index + 1] = changed.min(row[index] + 1).min(diagonal + 1);
-        }
-    }
-    row[other.len()]
 }
