@@ -114,15 +114,13 @@ impl HookStatus {
         let mut by_kind: BTreeMap<String, String> = BTreeMap::new();
         let mut finders = BTreeMap::<String, BTreeSet<u64>>::new();
         for problem in &problems {
-            finders
-                .entry(problem.kind.class().name().to_owned())
-                .or_default()
-                .insert(problem.agent);
-            let texts = by_kind.entry(problem.kind.class().name().to_owned()).or_default();
+            let name = problem.kind.class().name().to_owned();
+            finders.entry(name.clone()).or_default().insert(problem.agent);
+            let texts = by_kind.entry(name.clone()).or_default();
             texts.push_str(if texts.is_empty() { "" } else { "; " });
             texts.push_str(&problem.text);
-            if !kinds.iter().any(|kind| kind == problem.kind.class().name()) {
-                kinds.push(problem.kind.class().name().to_owned());
+            if !kinds.contains(&name) {
+                kinds.push(name);
             }
         }
         let cluster = state.witness.as_ref().map(|witness| witness.cluster.clone());
