@@ -182,6 +182,19 @@ fn words_of(code: &str) -> String {
 }
 
 #[test]
+fn the_agent_reads_the_time_of_day_only_through_its_clock() {
+    let clocks = ["Timestamp::now", "SystemTime::now", "Zoned::now", "SystemClock"];
+    let found = lines_that(&sources(), |source, line| {
+        source.name.starts_with("agent/src/")
+            && !source.is_test
+            && source.name != "agent/src/env.rs"
+            && clocks.iter().any(|clock| line.contains(clock))
+            && source.product().contains(line)
+    });
+    none("the simulator needs the time to come from `WallClock`", &found);
+}
+
+#[test]
 fn no_unfinished_code() {
     // A test may be ignored only for something that `make test` does not have.
     let found = lines_that(&sources(), |_, line| {

@@ -518,7 +518,7 @@ async fn object_locks(config: &Config, vault: &VaultPlace) -> Vec<Finding> {
 }
 
 async fn try_store(field: &str, purpose: Purpose, store: &Store, token: &str) -> Vec<Finding> {
-    let now_ms = jiff::Timestamp::now().as_millisecond();
+    let now_ms = crate::env::WallClock::default().now_ms();
     let report = doctor::examine_for(purpose, store, token, now_ms).await;
     let wrong = report.outcomes.iter().filter(|outcome| outcome.verdict != Verdict::Pass);
     let works = wrong.clone().all(|outcome| report.unchecked.contains(&outcome.check));

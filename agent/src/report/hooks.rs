@@ -120,9 +120,14 @@ impl Hook {
     }
 
     /// Sends a message once; gives the hook's answer, if there was anything to send.
-    async fn send(&self, message: &Message, notified: &[String]) -> Result<Option<String>, String> {
+    async fn send(
+        &self,
+        message: &Message,
+        notified: &[String],
+        clock: &WallClock,
+    ) -> Result<Option<String>, String> {
         let sent = match self {
-            Hook::Webhook(webhook) => webhook.send(message, notified).await,
+            Hook::Webhook(webhook) => webhook.send(message, notified, clock.now()).await,
             Hook::Command(command) => command.send(message).await.map(Some),
         };
         sent.map_err(sandbox::explain)
@@ -242,14 +247,14 @@ async fn report_deletions(
         let status =
             updates.borrow().as_ref().map(|(status, _)| status.clone()).unwrap_or_default();
         let (text, now) = (texts.join("; "), clock.now());
-        deliver(&hook, &Message::of_event(Event::Deletion, &text, &status, now)).await;
+        deliver(&hook, &Message::of_event(Event::Deletion, &text, &status, now), &clock).await;
     }
 }
 
 /// Sends the message of a single event, until the hook takes it or has failed too often.
-async fn deliver(hook: &Hook, message: &Message) {
+async fn deliver(hook: &Hook, message: &Message, clock: &WallClock) {
     for failed in 1..=MOST_ATTEMPTS {
-        let Err(error) = hook.send(message, &[]).await else { break };
+        let Err(error) = hook.send(message, &[], clock).await else { break };
         tracing::warn!(hook = hook.name(), event = ?message.event, error, "Calling the hook failed.");
         tokio::time::sleep(pause(failed)).await;
     }
@@ -261,7 +266,8 @@ pub async fn report_restore(config: &Config, text: &str, time: jiff::Timestamp) 
     let status = HookStatus::of(&state, Vec::new(), config);
     let message = Message::of_event(Event::Restore, text, &status, time);
     let hooks = config.hooks.as_ref().map(Hook::all).unwrap_or_default();
-    futures::future::join_all(hooks.iter().map(|hook| deliver(hook, &message))).await;
+    let clock = WallClock::default();
+    futures::future::join_all(hooks.iter().map(|hook| deliver(hook, &message, &clock))).await;
 }
 
 /// Tells all hooks of a single event, without waiting for them.
@@ -271,8 +277,8 @@ pub(crate) fn report_event(config: &Config, shared: &Shared, event: Event, text:
     let message = Message::of_event(event, text, &status, shared.clock.now());
     current.notices.retain(|task| !task.is_finished());
     for hook in config.hooks.as_ref().map(Hook::all).unwrap_or_default() {
-        let message = message.clone();
-        current.notices.push(tokio::spawn(async move { deliver(&hook, &message).await }));
+        let (message, clock) = (message.clone(), shared.clock.clone());
+        current.notices.push(tokio::spawn(async move { deliver(&hook, &message, &clock).await }));
     }
 }
 
@@ -369,7 +375,7 @@ async fn notify(hook: &Hook, config: &Config, shared: &Shared, status: &HookStat
         }
         let known: BTreeSet<_> =
             notified.iter().map(|it| it.trim_end_matches(UNCONFIRMED).to_owned()).collect();
-        let sent = hook.send(&message, &Vec::from_iter(known)).await;
+        let sent = hook.send(&message, &Vec::from_iter(known), &shared.clock).await;
         shared.set_problem(Kind::HookUnreachable, hook.name(), sent.is_err().then(String::new));
         match sent {
             Ok(_) if notified == status.kinds => return true,
@@ -513,7 +519,7 @@ pub async fn test(config: &Config, state: &AgentState) -> Vec<HookTest> {
     let message = Message::of_status(Event::Test, &status, WallClock::default().now());
     let each = Hook::all(hooks).into_iter().map(async |hook| {
         let began = Instant::now();
-        let answer = hook.send(&message, &[]).await.transpose()?;
+        let answer = hook.send(&message, &[], &WallClock::default()).await.transpose()?;
         Some(HookTest { hook: hook.name().to_owned(), took: began.elapsed(), answer })
     });
     futures::future::join_all(each).await.into_iter().flatten().collect()

@@ -25,12 +25,12 @@ pub use unpack::Packing;
 use super::facts::{self, DatabaseCounts, StreamFacts};
 use super::whole::{Scan, SpoolReader, Spooled};
 use crate::config::VaultConfig;
+use crate::env::WallClock;
 use crate::stop::{Stop, StopOnDrop};
 use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use content::Content;
 use holdfast_bolt::{Db, PageSource};
 use holdfast_policies::outcome::Noted;
-use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::format::{SegmentSettings, SystemEntropy};
 use holdfast_vault::init::VaultOptions;
 use holdfast_vault::keys::{Providers, RecoveryKey};
@@ -81,7 +81,8 @@ pub async fn source_of_member(
     complete: impl FnOnce(&mut Facts),
 ) -> Result<Box<dyn Source>, ImportError> {
     let failed = |problem| ImportError { path: path.to_owned(), problem };
-    let file = (File::open(path).map_err(Problem::Read).map_err(failed)?, SystemClock.now_ms());
+    let file =
+        (File::open(path).map_err(Problem::Read).map_err(failed)?, WallClock::default().now_ms());
     let reading =
         tokio::task::spawn_blocking(|| read(file, &std::env::temp_dir(), Stop::default()));
     let (mut spooled, ..) = reading.await.map_err(Problem::of_vault).flatten().map_err(failed)?;
@@ -131,7 +132,7 @@ fn read(
         source_bytes: db.source().size_bytes(),
     };
     // A date in the future would make the backup look younger than it is.
-    let taken_ms = modified_ms.min(SystemClock.now_ms()).max(1);
+    let taken_ms = modified_ms.min(WallClock::default().now_ms()).max(1);
     let facts = facts::of_database(&counted, &StreamFacts { taken_ms, ..StreamFacts::default() });
     let (sensitive_prefixes, computed) = (Vec::new(), OnceLock::new());
     let spooled = Spooled { db, scan, facts, asked: None, sensitive_prefixes, stop, computed };

@@ -36,9 +36,10 @@ impl Webhook {
         &self,
         message: &Message,
         notified: &[String],
+        now: jiff::Timestamp,
     ) -> Result<Option<String>, String> {
         let mut answer = None;
-        for request in self.receiver.format.requests(message, notified, jiff::Timestamp::now()) {
+        for request in self.receiver.format.requests(message, notified, now) {
             answer = Some(self.call(self.url(&message.host)?, request).await?);
         }
         Ok(answer)
