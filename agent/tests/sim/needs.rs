@@ -50,14 +50,16 @@ impl Schedule {
         self.faults(now, END).any(is_meant)
     }
 
-    /// Whether two histories may compete by now. Beside sound agents, a clone never gets the vault.
-    /// Nor does a copy while the cluster answers.
+    /// Whether two histories may compete by now. Beside agents that write, a clone never gets the
+    /// vault, whatever their clocks say and also if etcd is full. Nor does a copy while the cluster
+    /// answers.
     pub(super) fn may_compete(&self, now: u64) -> bool {
-        let disturbs = |fault| !matches!(fault, Fault::Clone | Fault::Copy(_) | Fault::Compact);
+        use Fault::{ClockJump, Clone, Compact, Copy, NoSpace};
+        let disturbs = |it| !matches!(it, Clone | Copy(_) | Compact | ClockJump(..) | NoSpace);
         let silences = |fault: Fault| (0..self.members()).any(|member| fault.stops_member(member));
         self.steps.iter().filter(|step| step.1 <= now).any(|&Step(fault, at, lasts)| match fault {
-            Fault::Clone => self.faults(at + lasts, lasts + 300).any(disturbs),
-            Fault::Copy(_) => self.faults(at + lasts, lasts).any(silences),
+            Clone => self.faults(at + lasts, lasts + 300).any(disturbs),
+            Copy(_) => self.faults(at + lasts, lasts).any(silences),
             _ => matches!(fault, Fault::Rollback(_)),
         })
     }

@@ -26,6 +26,9 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::Instant;
 use tracing::Instrument;
 
+/// The time of day at which a run begins.
+pub(super) const START_MS: i64 = 1_800_000_000_000;
+
 /// The files of a state directory.
 pub(super) type Files = Vec<(PathBuf, Vec<u8>)>;
 
@@ -43,7 +46,7 @@ impl SimClock {
 
 impl Clock for SimClock {
     fn now_ms(&self) -> i64 {
-        1_800_000_000_000 + self.boot_ms() + self.error_ms.load(Ordering::Relaxed)
+        START_MS + self.boot_ms() + self.error_ms.load(Ordering::Relaxed)
     }
 
     fn boot_ms(&self) -> i64 {

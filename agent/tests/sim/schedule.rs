@@ -67,6 +67,8 @@ pub(super) enum Object {
     Snapshot,
     Log,
     Any,
+    /// A body, and all else that was written within a few seconds of it.
+    Backup,
 }
 
 /// A fault, its first second, and for how many it lasts.
@@ -122,7 +124,13 @@ impl Fault {
         let some = dice.pick(&[None, Some(node)]);
         let (age, place) = (dice.pick(&[20, 200, 900]), dice.pick(&[0, 0, 1, 2, 7]));
         let outage = dice.pick(&[Outage::Refuses, Outage::Hangs, Outage::Flaky]);
-        let object = dice.pick(&[Object::Commit, Object::Snapshot, Object::Log, Object::Any]);
+        let object = dice.pick(&[
+            Object::Commit,
+            Object::Snapshot,
+            Object::Log,
+            Object::Any,
+            Object::Backup,
+        ]);
         let jump = dice.pick(&[30, 1200, 86_400, 400 * 86_400]) * dice.pick(&[1, -1]);
         [
             Fault::Crash(node),

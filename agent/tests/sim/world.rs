@@ -5,7 +5,7 @@ use super::etcd::{Disk, Etcd};
 use super::history::{History, State};
 use super::invariants::Seen;
 use super::needs::PERSON;
-use super::node::{Files, Node, SimClock};
+use super::node::{Files, Node, START_MS, SimClock};
 use super::receiver::Receiver;
 use super::schedule::{END, Fault, Object, Schedule, Step, VAULT};
 use super::{Trace, Violation, judge, lock};
@@ -254,7 +254,7 @@ impl<'a> World<'a> {
             Object::Commit => &["/commit/"],
             Object::Snapshot => &["/body/", "/seg/"],
             Object::Log => &["/log/"],
-            Object::Any => &[""],
+            Object::Any | Object::Backup => &[""],
         };
         let mut objects: Vec<ObjectMeta> = store.list(None).try_collect().await.unwrap();
         objects.retain(|it| folders.iter().any(|folder| it.location.as_ref().contains(folder)));
@@ -262,7 +262,17 @@ impl<'a> World<'a> {
         // Without its newest commit, a vault looks rolled back, and only a person may accept that.
         let head = objects.iter().rposition(|it| it.location.as_ref().contains("/commit/"));
         head.filter(|_| is_vault).map(|head| objects.remove(head));
-        if let Some(lost) = objects.iter().rev().nth(back).or(objects.first()) {
+        let is_backup = kind == Object::Backup;
+        let chosen =
+            objects.iter().filter(|it| !is_backup || it.location.as_ref().contains("/body/"));
+        let Some(chosen) = chosen.clone().nth_back(back).or(chosen.clone().next()) else { return };
+        let is_near =
+            |it: &ObjectMeta| (it.last_modified - chosen.last_modified).num_seconds().abs() < 3;
+        // The keys that open the whole vault were written at the start.
+        let is_kept = |it: &ObjectMeta| it.last_modified.timestamp_millis() == START_MS;
+        for lost in
+            objects.iter().filter(|it| *it == chosen || is_backup && is_near(it) && !is_kept(it))
+        {
             tracing::error!(name = %lost.location, "LOST");
             store.delete(&lost.location).await.unwrap();
         }
