@@ -130,7 +130,10 @@ fn random_schedules_keep_all_invariants() {
 
 #[test]
 fn schedules_that_once_failed_pass() {
-    for line in include_str!("sim/regressions.jsonl").lines() {
+    // In CI they take turns, as the long tests do.
+    let (first, step) = setting("HOLDFAST_TURN").map_or((0, 1), |turn| (turn % 4, 4));
+    let lines = include_str!("sim/regressions.jsonl").lines();
+    for line in lines.skip(first.try_into().unwrap()).step_by(step) {
         assert!(
             simulate(&line.parse().unwrap()).map_err(|found| println!("{found:?}")).is_ok(),
             "{line}"

@@ -139,7 +139,10 @@ fn the_code_has_the_words_of_the_manual() {
     // `rounds` is a field of the configuration.
     let crates = ["", "agent", "fleet", "policies", "vault"];
     let found = lines_that(&sources(), |source, line| {
-        let allowed = [".round()", "round_trip", ".rounds", "rounds: Crontab", "rounds: defaults"];
+        if !line.contains("ound") && !line.contains("OUND") {
+            return false;
+        }
+        let allowed = [".round()", "round_trip", ".rounds", "rounds: "];
         let words = words_of(&allowed.iter().fold(code_of(line), |code, it| code.replace(it, "")));
         (words.contains(" round ") || words.contains(" rounds "))
             && crates.contains(&source.krate.as_str())
@@ -151,6 +154,9 @@ fn the_code_has_the_words_of_the_manual() {
     // Random generators have seeds. `seed` is also a field of the log, and a part of a flag.
     let random = ["vault/src/store", "vault/src/format/entropy"];
     let found = lines_that(&sources(), |source, line| {
+        if !line.contains("eed") && !line.contains("EED") {
+            return false;
+        }
         let words = words_of(&code_of(line).replace("new_index_seed", "").replace("seed = %", ""));
         let has = |names: &[&str]| names.iter().any(|name| words.contains(name));
         let has_only_keys = !source.is_test

@@ -260,7 +260,7 @@ async fn a_heal_fails_while_an_older_part_of_the_log_stays_lost() {
 
 /// Breaks the folder of an older epoch and waits for the alarm. Returns the folder with the test's
 /// cluster, whose temporary directory holds it.
-async fn assert_alarm_for_folder(break_folder: impl Fn(&Path)) -> (Recorded, PathBuf) {
+async fn assert_alarm_for_folder(alarm: &str, break_folder: impl Fn(&Path)) -> (Recorded, PathBuf) {
     let (log, objects) = two_epochs().await;
     let mut agent = active(&log.site).await;
     agent.stored(write(&log.client, [put("key", "newer", 0)]).await).await;
@@ -269,7 +269,7 @@ async fn assert_alarm_for_folder(break_folder: impl Fn(&Path)) -> (Recorded, Pat
     break_folder(folder);
     // Each commit makes the agent look.
     on_vault(&log.site, &format!("vault pin {snapshot} --reason look")).await;
-    agent.says(503, "cannot restore its newest state").await;
+    agent.says(503, alarm).await;
     drop(agent);
     (log, folder.to_owned())
 }
@@ -282,14 +282,17 @@ async fn a_forbidden_folder_of_the_log_is_an_alarm_although_the_uploads_succeed(
     let set_mode = |folder: &Path, mode| {
         std::fs::set_permissions(folder, std::fs::Permissions::from_mode(mode)).unwrap();
     };
-    let (_log, folder) = assert_alarm_for_folder(|folder| set_mode(folder, 0o000)).await;
+    let (_log, folder) = assert_alarm_for_folder("cannot restore its newest state", |folder| {
+        set_mode(folder, 0o000)
+    })
+    .await;
     set_mode(&folder, 0o700);
 }
 
 #[tokio::test]
 async fn a_folder_of_the_log_that_keeps_failing_is_an_alarm_although_the_uploads_succeed() {
     // A link to itself gives an error that is worth another attempt, as a bad disk does.
-    assert_alarm_for_folder(|folder| {
+    assert_alarm_for_folder("cannot check what the vault can restore", |folder| {
         std::fs::remove_dir_all(folder).unwrap();
         std::os::unix::fs::symlink(folder, folder).unwrap();
     })

@@ -11,6 +11,7 @@ use crate::chain::state::{StoredObject, object_id};
 use crate::chain::{Chain, ChainError};
 use crate::format::{ObjectId, open_body};
 use crate::proto::{Body, Commit, ObjectKind, ObjectRef};
+use crate::store::Condition;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Objects by their ids.
@@ -40,10 +41,7 @@ pub(super) async fn read_bodies(chain: &Chain, first: Option<u64>) -> Result<Bod
             continue;
         }
         bodies.objects.insert(*id, (number, reference.clone()));
-        let body = match read_body(access, *id, reference).await {
-            Err(error) if error.is_loss() => continue,
-            read => read?,
-        };
+        let Some(body) = read_body(access, *id, reference).await? else { continue };
         let segments = body.segments.iter().flat_map(|segment| &segment.object);
         let contents = by_id(segments.chain(body.buckets.iter().flat_map(|bucket| &bucket.spill)));
         bodies.contents.insert(number, contents.keys().copied().collect());
@@ -55,12 +53,27 @@ pub(super) async fn read_bodies(chain: &Chain, first: Option<u64>) -> Result<Bod
     Ok(bodies)
 }
 
-async fn read_body(access: &Access, id: ObjectId, body: &ObjectRef) -> Result<Body, ChainError> {
-    access.ensure_index_key(body).await?;
-    let name = access.names().object(ObjectKind::Body, id);
-    let bytes = access.store().get(&name, body.size_bytes).await?;
-    let expected = access.expected(ObjectKind::Body, Some(body));
-    Ok(open_body(&bytes, &expected, &access.keyring()).map_err(AccessError::from)?.body)
+/// `None`: it is lost. A second reading must confirm that, since one answer may be wrong.
+async fn read_body(
+    access: &Access,
+    id: ObjectId,
+    body: &ObjectRef,
+) -> Result<Option<Body>, ChainError> {
+    let (store, name) = (access.store(), access.names().object(ObjectKind::Body, id));
+    let reading = async {
+        access.ensure_index_key(body).await?;
+        let bytes = store.get(&name, body.size_bytes).await?;
+        let expected = access.expected(ObjectKind::Body, Some(body));
+        let opened = open_body(&bytes, &expected, &access.keyring()).map_err(AccessError::from)?;
+        Ok::<_, ChainError>(opened.body)
+    };
+    match reading.await {
+        Err(error) if error.is_loss() => match store.examine(&name, &body.sha256).await? {
+            Condition::Lost(_) => Ok(None),
+            _ => Err(error),
+        },
+        read => read.map(Some),
+    }
 }
 
 /// Adds the objects that the head and the `bodies` name, and ends the intervals of those that a
