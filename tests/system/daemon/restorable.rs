@@ -283,7 +283,7 @@ async fn a_forbidden_folder_of_the_log_is_an_alarm_although_the_uploads_succeed(
         std::fs::set_permissions(folder, std::fs::Permissions::from_mode(mode)).unwrap();
     };
     let (_log, folder) = assert_alarm_for_folder("cannot restore its newest state", |folder| {
-        set_mode(folder, 0o000)
+        set_mode(folder, 0o000);
     })
     .await;
     set_mode(&folder, 0o700);
