@@ -76,13 +76,13 @@ async fn a_changed_record_is_contested_and_the_old_one_is_restored() {
     let mut etcd = Etcd::filled(50, 100);
     vault.snapshot(etcd.source(), &small()).await.unwrap();
     let expected = etcd.plain();
-    etcd.records[7].1.value[0] ^= 1;
+    etcd.records[7].1.value.push(1);
     etcd.raft_index += 1;
     let second = snapshot(&mut vault, &etcd, &small()).await;
     assert_eq!(second.findings, [Finding::Changed((8, 0))]);
     assert!(second.entry.contested);
     let (records, verified) = read(&mut vault, second.number).await.unwrap();
-    assert_eq!(records, expected);
+    assert_eq!((records, verified.live_bytes), (expected, second.entry.live_bytes));
     assert!(!verified.digest_compared);
 }
 

@@ -387,7 +387,8 @@ impl Proof {
         let wrong = |detail: String| SnapshotError::Contradiction { number, detail };
         let given = (self.records, self.tombstones, self.bytes);
         let stored = (facts.record_count, facts.tombstone_count, facts.live_bytes);
-        if given != stored {
+        // Up to 0.2.0, the totals of a contested snapshot count the versions that are left out.
+        if given.0 != stored.0 || given != stored && !entry.contested {
             return Err(wrong(format!(
                 "{} records, {} tombstones and {} bytes were read, but {}, {} and {} were backed \
                  up",
@@ -420,3 +421,20 @@ fn read_local(
 }
 
 type Sealed = Bytes;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_contested_snapshot_may_have_other_bytes_than_its_totals() {
+        let passes = |contested, record_count, live_bytes| {
+            let mut proof = Proof::new(false);
+            proof.add(&Record { main: 2, sub: 0, tombstone: false, value: b"kept" });
+            let entry = CatalogueEntry { contested, ..CatalogueEntry::default() };
+            proof.verify(&entry, Facts { record_count, live_bytes, ..Facts::default() }).is_ok()
+        };
+        assert!(passes(false, 1, 4) && passes(true, 1, 5));
+        assert!(!passes(false, 1, 5) && !passes(true, 2, 4));
+    }
+}

@@ -179,13 +179,12 @@ impl Walk {
         self.skip_to(Some(rev));
         match self.find(record) {
             Match::Equal { open, ordinal } => self.add_equal(open, ordinal, record, emit)?,
-            Match::Differs { open, ordinal, length, known } => {
-                self.add_changed((open, ordinal, length), known, record, emit)?;
+            Match::Differs { open, kept, known } => {
+                self.add_changed((open, kept), known, record, emit)?;
             }
             Match::Absent => self.add_new(record, emit)?,
         }
         self.skip_past(rev);
-        self.count_record(record);
         Ok(Ok(()))
     }
 

@@ -10,7 +10,7 @@ use crate::format::Record;
 
 pub(super) enum Match {
     Equal { open: usize, ordinal: u32 },
-    Differs { open: usize, ordinal: u32, length: u64, known: Option<(usize, u32)> },
+    Differs { open: usize, kept: BaseEntry, known: Option<(usize, u32)> },
     Absent,
 }
 
@@ -41,9 +41,7 @@ impl Walk {
         }
         self.count_common(entry.rev);
         self.keep_live(segment, entry.ordinal, entry.length);
-        self.result.record_count += 1;
-        self.result.tombstone_count += u64::from(entry.tombstone);
-        self.result.live_bytes += entry.length;
+        self.count(entry.tombstone, entry.length);
     }
 
     /// Handles the record that was named at `rev` and is gone in the source; returns false if there
@@ -83,9 +81,7 @@ impl Walk {
                 // digest over all records cannot be computed.
                 self.keep_live(segment, entry.ordinal, entry.length);
                 self.exact = false;
-                self.result.record_count += 1;
-                self.result.tombstone_count += u64::from(entry.tombstone);
-                self.result.live_bytes += entry.length;
+                self.count(entry.tombstone, entry.length);
             }
             Mode::Same { .. } => {
                 self.result.compacted += 1;
@@ -117,13 +113,13 @@ impl Walk {
                 && entry.digest == open.index.digest(record);
             match (segment.contested, same) {
                 (false, true) => return Match::Equal { open: place, ordinal },
-                (false, false) => differs = Some((place, ordinal, entry.length)),
+                (false, false) => differs = Some((place, entry)),
                 (true, true) => known = Some((place, ordinal)),
                 (true, false) => {}
             }
         }
         match differs {
-            Some((open, ordinal, length)) => Match::Differs { open, ordinal, length, known },
+            Some((open, kept)) => Match::Differs { open, kept, known },
             None => Match::Absent,
         }
     }
@@ -137,6 +133,7 @@ impl Walk {
     ) -> Result<(), E::Error> {
         let segment = self.open[place].segment;
         self.count_common(record.rev());
+        self.count_record(record);
         if let Some(group) = self.segments[segment].copy_group {
             return emit.emit(Target::Copied(group), record);
         }
@@ -146,7 +143,7 @@ impl Walk {
 
     pub(super) fn add_changed<E: Emit>(
         &mut self,
-        (place, ordinal, length): (usize, u32, u64),
+        (place, kept): (usize, BaseEntry),
         known: Option<(usize, u32)>,
         record: &SourceRecord<'_>,
         emit: &mut E,
@@ -155,12 +152,14 @@ impl Walk {
         let lowest = &mut self.result.counts.lowest_changed;
         *lowest = (*lowest).min(record.main);
         if self.mode == Mode::NewTimeline {
+            self.count_record(record);
             return emit.emit(new_target(record), record);
         }
         self.add_finding(Finding::Changed(record.rev()));
         self.exact = false;
         let segment = self.open[place].segment;
-        self.keep_live(segment, ordinal, length);
+        self.keep_live(segment, kept.ordinal, kept.length);
+        self.count(kept.tombstone, kept.length);
         let kept = self.segments[segment].id;
         match known {
             Some((other, other_ordinal)) => {
@@ -192,6 +191,7 @@ impl Walk {
             self.add_finding(Finding::Appeared(record.rev()));
         }
         self.compare_key(record);
+        self.count_record(record);
         emit.emit(new_target(record), record)
     }
 
@@ -233,10 +233,15 @@ impl Walk {
         }
     }
 
-    pub(super) fn count_record(&mut self, record: &SourceRecord<'_>) {
+    /// Counts a record that a restore gives.
+    fn count(&mut self, tombstone: bool, length: u64) {
         self.result.record_count += 1;
-        self.result.tombstone_count += u64::from(record.tombstone);
-        self.result.live_bytes += record.value.len() as u64;
+        self.result.tombstone_count += u64::from(tombstone);
+        self.result.live_bytes += length;
+    }
+
+    fn count_record(&mut self, record: &SourceRecord<'_>) {
+        self.count(record.tombstone, record.value.len() as u64);
         if self.exact && self.totals.is_none() {
             let SourceRecord { main, sub, tombstone, value, .. } = *record;
             self.hash.update(&Record { main, sub, tombstone, value });

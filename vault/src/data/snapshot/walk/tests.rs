@@ -204,6 +204,28 @@ proptest! {
             base_revision = etcd.revision;
         }
     }
+
+    #[test]
+    fn the_totals_are_those_of_the_records_that_stay_live(
+        changes in prop::collection::vec((0usize..3, any::<bool>(), 0usize..6), 0..4),
+        is_new in any::<bool>(),
+    ) {
+        let (etcd, base) = three();
+        let mut source = etcd.alive();
+        for (place, tombstone, length) in changes {
+            source[place].tombstone = tombstone;
+            source[place].value.resize(length, 7);
+        }
+        let mode = if is_new { Mode::NewTimeline } else { same(&etcd, 3) };
+        let (result, sink) = walk(&base, &[], &source, mode);
+        let live = alive(&after(&base, &result, sink, &mut 9));
+        let tombstones = live.iter().filter(|record| record.tombstone).count();
+        let bytes: usize = live.iter().map(|record| record.value.len()).sum();
+        prop_assert_eq!(
+            [result.record_count, result.tombstone_count, result.live_bytes],
+            [live.len(), tombstones, bytes].map(|total| total as u64)
+        );
+    }
 }
 
 fn three() -> (Etcd, Vec<List>) {
