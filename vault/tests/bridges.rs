@@ -10,6 +10,7 @@ use holdfast_vault::copy::{CopyError, CopyMode};
 use holdfast_vault::log::Log;
 use holdfast_vault::proto::Status;
 use holdfast_vault::proto::action::Kind;
+use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::store::faults::{Fault, Faulty};
 use holdfast_vault::{Vault, VaultOptions};
 use std::sync::Arc;
@@ -126,6 +127,19 @@ async fn a_bridge_follows_the_commit_of_a_writer_that_has_not_seen_the_gap() {
 }
 
 #[tokio::test]
+async fn a_writer_that_has_just_read_the_head_does_not_take_the_number_of_a_lost_commit() {
+    let mut world = World::with_snapshots(3).await;
+    let (mut other, lost) = (world.open().await, world.vault.head().number + 1);
+    other.pin(2, "lost", 0).await.unwrap();
+    other.pin(3, "the head", 0).await.unwrap();
+    delete(&world.inner, &world.commit(lost)).await;
+    assert!(world.vault.pin(4, "no fork", 0).await.is_err());
+    world.open().await.bridge_gap().await.unwrap();
+    assert_eq!(world.vault.pin(4, "after the bridge", 0).await.unwrap(), lost + 3);
+    world.assert_sound("a young view").await;
+}
+
+#[tokio::test]
 async fn a_fault_at_any_call_of_a_bridge_does_no_harm() {
     for fault in [Fault::FailBefore, Fault::FailAfter, Fault::Flip(300), Fault::ExistsForOwn] {
         for call in 1.. {
@@ -171,13 +185,35 @@ async fn backups_go_on_after_a_snapshot_has_lost_its_commit_and_its_body() {
         }
         let findings = world.open().await.check(&check_all()).await.unwrap().findings;
         assert!(findings.iter().all(|found| found.object == body), "{case}: {findings:?}");
-        assert!(comes_back || !findings.is_empty(), "{case}");
+        assert!(!findings.is_empty(), "{case}");
+        // The chain does not know its segments, so nothing may rely on it.
+        let found = Restorable::of(world.open().await.chain(), Scope::All).await.unwrap();
+        assert_eq!(Vec::from_iter(found.broken.into_keys()), [number], "{case}");
         for _ in 0..4 {
             world.snapshot().await;
         }
         world.prune_orphans_after_a_week().await;
         world.assert_sound(&case).await;
     }
+}
+
+#[tokio::test]
+async fn a_replica_keeps_the_last_copy_of_a_snapshot_that_is_given_up() {
+    let (mut world, replica) = (World::with_snapshots(2).await, memory());
+    let before = names(&world.inner, "").await;
+    world.snapshot().await;
+    let lost = world.vault.head().number;
+    let mut objects = names(&world.inner, "").await;
+    objects.retain(|name| !before.contains(name) && !name.contains("/page/"));
+    world.vault.pin(lost, "a later commit", 0).await.unwrap();
+    world.vault.copy_to(&over(replica.clone()), CopyMode::Mirror).await.unwrap();
+    for name in &objects {
+        delete(&world.inner, name).await;
+    }
+    world.open().await.bridge_gap().await.unwrap();
+    world.snapshot().await;
+    world.vault.copy_to(&over(replica.clone()), CopyMode::Mirror).await.unwrap();
+    world.assert_restores(&replica, "the replica").await;
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Committing: write pages and ledger, create the commit object, and read its name back unless that
 //! succeeded.
 
-use super::load::remember;
+use super::load::{is_listed_after, remember};
 use super::rules::{self, Found, Next, Operation};
 use super::state::object_id;
 use super::{Catalogue, Chain, ChainError, Draft};
@@ -12,7 +12,6 @@ use crate::format::{MAX_COMMIT_BYTES, ObjectId};
 use crate::proto::{CataloguePage, Commit, LedgerRef, ObjectKind, PageRef};
 use crate::store::StoreError;
 use bytes::Bytes;
-use futures::StreamExt;
 use std::sync::Arc;
 
 /// How often one commit is tried before the store counts as unreachable.
@@ -50,6 +49,11 @@ impl Chain {
             return Err(ChainError::OperationTooOld);
         }
         self.check_writable()?;
+        // The store may have lost the next commit, and its number must not be used again.
+        if is_listed_after(&access, (self.head().era, self.head().number + 1)).await? {
+            self.reload().await?;
+            return Ok(CommitOutcome::Lost);
+        }
         let mut draft = draft.clone();
         draft.agent_policy =
             access.agent_policy().map(|own| access.inherited.apply(own, self.head()));
@@ -144,16 +148,8 @@ impl Chain {
         bytes: &Bytes,
     ) -> Result<CommitOutcome, ChainError> {
         let (number, era) = (commit.number, commit.era);
-        let name = self.access.names().commit(era, number);
         let unknown = |source| ChainError::Unknown { number, source };
-        let mut newer = self.access.store().list(&self.access.names().commits(), Some(&name));
-        let mut alone = true;
-        while let Some(item) = newer.next().await {
-            let item = item.map_err(unknown)?;
-            let listed = self.access.names().parse_commit(&item.name);
-            alone &= listed.is_none_or(|found| found <= (era, number));
-        }
-        drop(newer);
+        let alone = !is_listed_after(&self.access, (era, number)).await.map_err(unknown)?;
         let below = self.access.names().commit(era, number - 1);
         let based = match self.access.store().get(&below, MAX_COMMIT_BYTES).await {
             Ok(found) => sha256(&found) == *self.state.sha256(),

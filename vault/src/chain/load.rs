@@ -165,7 +165,9 @@ impl Chain {
             remember(recent, state.number(), digest);
         }
         let state = newer.as_ref().map_or(&*self.state, |(state, _)| state);
-        if age_ms > UNLISTED_LIMIT_MS && has_later_commit(&self.access, state.head()).await? {
+        if age_ms > UNLISTED_LIMIT_MS
+            && is_listed_after(&self.access, (era, state.number())).await?
+        {
             return self.reload().await;
         }
         // Commits that are newer than this view are not deleted yet, and numbers are deleted from
@@ -253,10 +255,13 @@ pub async fn newest_listed(
     Ok(listed.iter().filter_map(|item| names.parse_commit(&item.name)).max())
 }
 
-/// Whether the chain goes on after `head`, although the store may have lost the next commit.
-async fn has_later_commit(access: &Access, head: &Commit) -> Result<bool, StoreError> {
-    let (names, place) = (access.names(), (head.era, head.number));
-    let (folder, own) = (names.commits(), names.commit(head.era, head.number));
+/// Whether a listing shows a commit after this era and number, even if the next one is lost.
+pub(super) async fn is_listed_after(
+    access: &Access,
+    place: (u64, u64),
+) -> Result<bool, StoreError> {
+    let names = access.names();
+    let (folder, own) = (names.commits(), names.commit(place.0, place.1));
     let later = access.store().list_after(&folder, Some(&own), LIST_LIMIT).await?;
     Ok(later.iter().any(|item| names.parse_commit(&item.name) > Some(place)))
 }

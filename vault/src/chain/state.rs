@@ -32,6 +32,9 @@ pub struct StoredObject {
     pub removed: Option<u64>,
     /// Set once it was condemned.
     pub condemned: Option<Condemned>,
+    /// A body that a bridge could not read. The chain may not know all that it names, so its
+    /// snapshot stays broken, even if the body is put back.
+    pub is_given_up: bool,
 }
 
 /// When an object was condemned.
@@ -44,6 +47,12 @@ pub struct Condemned {
 }
 
 impl StoredObject {
+    /// An object as the commit `added` brings it in. A body belongs to that commit alone.
+    pub(super) fn new(object: ObjectRef, added: u64) -> StoredObject {
+        let removed = (object.kind() == ObjectKind::Body).then_some(added + 1);
+        StoredObject { object, added, removed, condemned: None, is_given_up: false }
+    }
+
     /// Whether the head or a snapshot of `kept` needs it.
     pub fn is_needed(&self, kept: &BTreeSet<u64>) -> bool {
         match (self.removed, self.object.kind()) {
@@ -127,11 +136,8 @@ impl State {
         sha256: Digest,
         objects: impl IntoIterator<Item = (u64, ObjectRef)>,
     ) -> State {
-        let stored = |(number, object): (u64, ObjectRef)| {
-            let removed = (object.kind() == ObjectKind::Body).then_some(number + 1);
-            let id = object_id(&object).ok()?;
-            Some((id, StoredObject { object, added: number, removed, condemned: None }))
-        };
+        let stored =
+            |(number, object)| Some((object_id(&object).ok()?, StoredObject::new(object, number)));
         State { head, sha256, objects: objects.into_iter().filter_map(stored).collect() }
     }
 
@@ -199,6 +205,7 @@ impl State {
             condemned: stored.condemned.map_or(0, |condemned| condemned.number),
             condemned_ms: stored.condemned.map_or(0, |condemned| condemned.time_ms),
             locked_until_ms: 0,
+            given_up: stored.is_given_up,
         };
         Ledger {
             era: self.head.era,
@@ -343,10 +350,7 @@ impl State {
             }
         }
         for object in &commit.added {
-            let body = object.kind() == ObjectKind::Body;
-            let removed = body.then_some(number + 1);
-            let stored =
-                StoredObject { object: object.clone(), added: number, removed, condemned: None };
+            let stored = StoredObject::new(object.clone(), number);
             self.objects.insert(object_id(object).map_err(wrong)?, stored);
         }
         Ok(())
@@ -375,6 +379,7 @@ fn stored(entry: &LedgerEntry) -> Option<StoredObject> {
         added: entry.added,
         removed: (entry.removed != 0).then_some(entry.removed),
         condemned: (number != 0).then_some(Condemned { number, time_ms: entry.condemned_ms }),
+        is_given_up: entry.given_up,
     })
 }
 

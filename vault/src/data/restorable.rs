@@ -9,7 +9,7 @@
 mod damage;
 
 pub use damage::KINDS;
-pub(crate) use damage::{Faults, list_objects};
+pub(crate) use damage::{Faults, GIVEN_UP, list_objects};
 
 use crate::chain::{Chain, ChainError};
 use crate::data::log::{Log, Obstacle, Place, Route};

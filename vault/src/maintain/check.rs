@@ -13,6 +13,7 @@ mod stream;
 
 use crate::chain::ChainError;
 use crate::data::log::Log;
+use crate::data::restorable::GIVEN_UP;
 use crate::data::vault::Vault;
 use crate::format::ObjectId;
 use body::BodyEntry;
@@ -96,6 +97,12 @@ impl Vault {
         }
         checker.gaps();
         checker.objects(&chosen, options.snapshots.is_empty()).await?;
+        for (name, number) in checker.vault.chain().given_up() {
+            if chosen.contains(&number) {
+                checker.report.findings.retain(|finding| finding.object != name);
+                checker.add_finding(&name, GIVEN_UP.to_owned(), vec![number]);
+            }
+        }
         let mut report = checker.report;
         let broken: BTreeSet<u64> =
             report.findings.iter().flat_map(|finding| finding.snapshots.iter().copied()).collect();

@@ -105,5 +105,5 @@ fn fence(chain: &Chain) -> (ObjectId, StoredObject) {
         ..ObjectRef::default()
     };
     let condemned = Some(Condemned { number: head.number, time_ms: head.time_ms });
-    (id, StoredObject { object, added: 1, removed: Some(head.number), condemned })
+    (id, StoredObject { removed: Some(head.number), condemned, ..StoredObject::new(object, 1) })
 }

@@ -9,8 +9,8 @@ use super::replay::Replay;
 use crate::chain::access::{Access, AccessError};
 use crate::chain::state::{StoredObject, object_id};
 use crate::chain::{Chain, ChainError};
-use crate::format::{ObjectId, open_body};
-use crate::proto::{Body, Commit, ObjectKind, ObjectRef};
+use crate::format::{ObjectId, OpenedBody, open_body};
+use crate::proto::{Commit, ObjectKind, ObjectRef};
 use crate::store::Condition;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,11 +24,12 @@ pub(super) struct Bodies {
     objects: BTreeMap<ObjectId, (u64, ObjectRef)>,
     /// The segments and spills of each snapshot.
     contents: BTreeMap<u64, BTreeSet<ObjectId>>,
+    /// The bodies that are lost.
+    lost: BTreeSet<ObjectId>,
 }
 
 /// Reads the bodies of the snapshots from commit `first` on. The replay knows the earlier ones.
-/// A lost body is left out, since its snapshot is broken anyway. Segments that only this body
-/// names become orphans.
+/// A lost body is given up, because nothing else says which segments it needs.
 ///
 /// # Errors
 /// Also if a body is unavailable, because it may become readable again.
@@ -40,8 +41,14 @@ pub(super) async fn read_bodies(chain: &Chain, first: Option<u64>) -> Result<Bod
         if reference.kind() != ObjectKind::Body || number < first {
             continue;
         }
-        bodies.objects.insert(*id, (number, reference.clone()));
-        let Some(body) = read_body(access, *id, reference).await? else { continue };
+        let Some(OpenedBody { body, object }) = read_body(access, *id, reference).await? else {
+            bodies.objects.insert(*id, (number, reference.clone()));
+            bodies.lost.insert(*id);
+            continue;
+        };
+        // The reference lacks the data key if the store has failed when the chain was opened.
+        let data_key_id = object.header.data_key.map(|key| key.to_bytes()).unwrap_or_default();
+        bodies.objects.insert(*id, (number, ObjectRef { data_key_id, ..reference.clone() }));
         let segments = body.segments.iter().flat_map(|segment| &segment.object);
         let contents = by_id(segments.chain(body.buckets.iter().flat_map(|bucket| &bucket.spill)));
         bodies.contents.insert(number, contents.keys().copied().collect());
@@ -58,14 +65,14 @@ async fn read_body(
     access: &Access,
     id: ObjectId,
     body: &ObjectRef,
-) -> Result<Option<Body>, ChainError> {
+) -> Result<Option<OpenedBody>, ChainError> {
     let (store, name) = (access.store(), access.names().object(ObjectKind::Body, id));
     let reading = async {
         access.ensure_index_key(body).await?;
         let bytes = store.get(&name, body.size_bytes).await?;
         let expected = access.expected(ObjectKind::Body, Some(body));
-        let opened = open_body(&bytes, &expected, &access.keyring()).map_err(AccessError::from)?;
-        Ok::<_, ChainError>(opened.body)
+        let opened = open_body(&bytes, &expected, &access.keyring());
+        Ok::<_, ChainError>(opened.map_err(AccessError::from)?)
     };
     match reading.await {
         Err(error) if error.is_loss() => match store.examine(&name, &body.sha256).await? {
@@ -92,9 +99,8 @@ pub(super) fn settle(
     let of_bodies = bodies.objects.iter().map(|(id, (added, object))| (id, *added, object));
     let named = of_head.iter().map(|(id, object)| (id, first_unknown, object)).chain(of_bodies);
     for (id, added, object) in named {
-        let removed = (object.kind() == ObjectKind::Body).then_some(added + 1);
-        let new = || StoredObject { object: object.clone(), added, removed, condemned: None };
-        replay.objects.entry(*id).or_insert_with(new);
+        let new = || StoredObject::new(object.clone(), added);
+        replay.objects.entry(*id).or_insert_with(new).is_given_up |= bodies.lost.contains(id);
     }
     let is_later_pack = |it: &&StoredObject| it.object.pack.is_some() && it.added > first_unknown;
     let later_packs = Vec::from_iter(replay.objects.values().filter(is_later_pack).cloned());

@@ -7,7 +7,7 @@ use super::Gap;
 use crate::chain::state::{Condemned, StoredObject, object_id};
 use crate::chain::{Chain, ChainError, State, load};
 use crate::format::ObjectId;
-use crate::proto::{Commit, LedgerRef, ObjectKind, ObjectRef};
+use crate::proto::{Commit, LedgerRef, ObjectRef};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -170,9 +170,7 @@ impl Replay {
         self.released.extend(swept.into_iter().chain(condemned));
         for object in added {
             let Ok(id) = object_id(&object) else { continue };
-            let removed = (object.kind() == ObjectKind::Body).then_some(number + 1);
-            let stored = StoredObject { object, added: number, removed, condemned: None };
-            self.objects.insert(id, stored);
+            self.objects.insert(id, StoredObject::new(object, number));
         }
     }
 }

@@ -38,8 +38,8 @@ pub(super) async fn adopt_files_and_reports(
         // Each version has a data key of its own, which the same commit adds.
         let mut in_use = head.sealing_keys.iter().filter(|key| !key.wraps.is_empty());
         if in_use.any(|key| key.id == object.data_key_id) {
-            let (added, removed) = (first_unknown, Some(head.number));
-            replay.objects.insert(id, StoredObject { object, added, removed, condemned: None });
+            let stored = StoredObject::new(object, first_unknown);
+            replay.objects.insert(id, StoredObject { removed: Some(head.number), ..stored });
         }
     }
     for (id, item) in list(chain, replay, ObjectKind::Report).await? {
@@ -49,8 +49,7 @@ pub(super) async fn adopt_files_and_reports(
         let opened = open_message::<Report>(&bytes, &expected, &access.keyring());
         let (report, _) = opened.map_err(AccessError::from)?;
         if let Some(added) = replay.unknown_after(report.standing_through.max(report.snapshot)) {
-            let stored = StoredObject { object, added, removed: None, condemned: None };
-            replay.objects.insert(id, stored);
+            replay.objects.insert(id, StoredObject::new(object, added));
         }
     }
     Ok(())

@@ -63,8 +63,8 @@ pub struct Run {
 pub(super) enum Extent {
     /// All objects from this place on.
     From(Place),
-    /// The ends of this epoch and of all later ones.
-    Ends(u64),
+    /// The ends of all epochs.
+    Ends,
     /// The ends of this epoch, of all later ones, and of earlier ones that still have unpacked
     /// objects.
     EndsWithUnpacked(u64),
@@ -316,9 +316,10 @@ impl Listing {
         if epochs.is_empty() {
             return Ok(Listing::default());
         }
-        let (Extent::From((mut first, _))
-        | Extent::Ends(mut first)
-        | Extent::EndsWithUnpacked(mut first)) = extent;
+        let mut first = match extent {
+            Extent::From((first, _)) | Extent::EndsWithUnpacked(first) => first,
+            Extent::Ends => 0,
+        };
         let needs_folders = first == 0 || matches!(extent, Extent::EndsWithUnpacked(_));
         let hints = access.take_log_hints();
         let reads_ahead = hints.is_some();

@@ -44,13 +44,7 @@ impl Log {
     /// Lists only the end of each epoch, so the cost does not grow with the window. A lost object
     /// before that shows when it is read, as a damaged one does.
     pub async fn list_ends(chain: &Chain) -> Result<Log, ChainError> {
-        Log::listed(chain, Extent::Ends(0)).await
-    }
-
-    /// Like [`Log::list_ends`], without the epochs that were replaced before a snapshot was taken.
-    /// What their writers stored late is left out too, so this is not for a restore.
-    pub async fn list_ends_after(chain: &Chain, base: &CatalogueEntry) -> Result<Log, ChainError> {
-        Log::listed(chain, Extent::Ends(epoch_at(chain, base))).await
+        Log::listed(chain, Extent::Ends).await
     }
 
     /// Like [`Log::list_ends`], without the old epochs that are packed and end before the newest
@@ -184,6 +178,15 @@ impl Log {
             Some(0) => Some(format!("{} is empty", name())),
             Some(_) => None,
         }
+    }
+
+    /// The listed objects that are missing or empty, newest first.
+    pub(crate) fn holes(&self) -> impl Iterator<Item = Place> {
+        self.runs().iter().rev().flat_map(|run| {
+            let listed = (run.listed_from.max(run.numbers.start)..run.numbers.end).rev();
+            let holes = listed.filter(|number| run.sizes.get(number).is_none_or(|size| *size == 0));
+            holes.map(|number| (run.epoch(), number))
+        })
     }
 
     /// Why an object cannot be read, as far as that is known.

@@ -25,6 +25,9 @@ const OBJECTS_ASKED: usize = 32;
 const PART_OBJECTS: usize = PAGE_OBJECTS * 9 / 10;
 const PARTS_AT_ONCE: usize = 12;
 
+/// Why a snapshot stays broken although its body is back.
+pub(crate) const GIVEN_UP: &str = "it was lost together with a commit, and is given up";
+
 /// The objects that snapshots consist of.
 pub const KINDS: [ObjectKind; 3] = [ObjectKind::Segment, ObjectKind::Body, ObjectKind::Spill];
 
@@ -59,12 +62,16 @@ impl Chain {
         self.access().store().damage()
     }
 
-    /// The snapshots that need an object which is known to be lost or unavailable, each with the
-    /// condition of its worst object.
+    /// The snapshots that need an object which is given up, or known to be lost or unavailable, each
+    /// with the condition of its worst object.
     pub fn broken_snapshots(&self) -> BTreeMap<u64, Condition> {
         let snapshots = self.catalogue().numbers();
         let mut broken = BTreeMap::new();
-        for (name, condition) in self.damage().faults() {
+        let given_up = self.given_up().map(|(name, _)| {
+            let reason = format!("{name}: {GIVEN_UP}");
+            (name, Condition::Lost(reason))
+        });
+        for (name, condition) in self.damage().faults().into_iter().chain(given_up) {
             let Some(stored) = self.stored(&name) else { continue };
             for number in stored.needed_by(&snapshots) {
                 if !broken.get(&number).is_some_and(Condition::is_lost) {
@@ -73,6 +80,12 @@ impl Chain {
             }
         }
         broken
+    }
+
+    /// The name of each body that a bridge has given up, with the number of its snapshot.
+    pub fn given_up(&self) -> impl Iterator<Item = (String, u64)> {
+        let given_up = self.state().objects().iter().filter(|(_, stored)| stored.is_given_up);
+        given_up.map(|(id, stored)| (self.name_of(*id), stored.added))
     }
 
     /// The snapshots that have lost nothing, but need an object or a wrapped key that is

@@ -41,20 +41,20 @@ impl Base {
                 cluster_id: 0,
             });
         };
+        let id = ObjectId::from_bytes(&entry.body_id);
+        let id = id.map_err(|error| SnapshotError::Base { detail: error.to_string() })?;
+        let is_given_up = chain.state().objects().get(&id).is_some_and(|body| body.is_given_up);
         let body = match super::read_body(chain, &entry).await {
-            Ok(opened) if named_by(&opened.body)? == objects => Ok(opened.body),
-            // The body has come back after a bridge.
-            Ok(_) => Err("it names other objects than the chain".to_owned()),
             Err(error) if error.is_lost_or_unavailable() => Err(error.to_string()),
             Err(error) => return Err(error),
+            Ok(opened) if !is_given_up && named_by(&opened.body)? == objects => Ok(opened.body),
+            Ok(_) => Err("the chain does not know the objects that it names".to_owned()),
         };
         let body = match body {
             Ok(body) => body,
             Err(error) => {
                 let number = entry.number;
-                tracing::error!(snapshot = number, %error, "the newest snapshot's body cannot be read");
-                let id = ObjectId::from_bytes(&entry.body_id);
-                let id = id.map_err(|error| SnapshotError::Base { detail: error.to_string() })?;
+                tracing::error!(snapshot = number, %error, "the newest snapshot's body cannot be used");
                 let (entry, body, lost) = (Some(entry), Body::default(), Some(id));
                 let cluster_id = super::newest_facts(chain).await?.etcd_cluster_id;
                 return Ok(Base { entry, body, live: vec![], objects, lost, cluster_id });

@@ -38,8 +38,9 @@ impl Vault {
         items.retain(|item| item.needed && is_faulty(item));
         let named = BTreeSet::from_iter(items.iter().map(|item| item.name.clone()));
         let gaps = chain.gaps().iter().map(|gap| gap.name.clone());
-        let unpacked =
-            log.damaged().into_keys().rev().filter(|place| log.packs().of(*place).is_none());
+        let mut lost = BTreeSet::from_iter(log.damaged().into_keys());
+        lost.extend(log.holes().take(MOST_LOG_OBJECTS));
+        let unpacked = lost.into_iter().rev().filter(|place| log.packs().of(*place).is_none());
         let logs = unpacked.take(MOST_LOG_OBJECTS).map(|(epoch, number)| names.log(epoch, number));
         let others = gaps.chain(logs).filter(|name| !named.contains(name));
         items.extend(others.map(|name| Item::sealed(name, None)));

@@ -274,7 +274,8 @@ impl Vault {
     }
 }
 
-/// Whether the chain names no such object or wrap. It names no probe and no added status.
+/// Whether the chain names no such object or wrap. It names no probe and no added status. A body
+/// that is given up may name any segment or spill, and a replica may have the last copy of it.
 pub(crate) fn unnamed(chain: &Chain) -> impl Fn(&ObjectInfo) -> bool + use<'_> {
     let access = chain.access();
     let all = |key: &proto::SealingKey| {
@@ -283,7 +284,9 @@ pub(crate) fn unnamed(chain: &Chain) -> impl Fn(&ObjectInfo) -> bool + use<'_> {
     };
     let wraps: BTreeSet<String> = chain.head().sealing_keys.iter().flat_map(all).collect();
     let folders = [format!("{}/probe/", access.names().folder()), access.names().statuses()];
+    let has_given_up = chain.given_up().next().is_some();
     move |item| match access.names().parse_object(&item.name) {
+        Some((ObjectKind::Segment | ObjectKind::Spill, _)) if has_given_up => false,
         Some((_, id)) => !chain.state().objects().contains_key(&id),
         None if access.names().is_wrap(&item.name) => !wraps.contains(&item.name),
         None => folders.iter().any(|folder| item.name.starts_with(folder)),
