@@ -22,6 +22,9 @@ use holdfast_policies::schedule::Schedule;
 use jiff::Timestamp;
 use std::sync::Arc;
 
+/// The subject of a problem with the check of the vault's own store.
+pub(crate) const THE_VAULT: &str = "the vault";
+
 /// What all parts of a running agent share. Cheap to clone.
 #[derive(Clone)]
 pub struct Context {
@@ -121,7 +124,8 @@ impl Context {
             }
             Kind::NodeFiles => config.wanted_files().is_none(),
             Kind::StoreUnreachable => subject == "log",
-            Kind::HookProgram | Kind::HookUnreachable | Kind::StoreCheck | Kind::Thread => true,
+            Kind::StoreCheck => subject != THE_VAULT,
+            Kind::HookProgram | Kind::HookUnreachable | Kind::Thread => true,
             _ => false,
         });
         self.shared.set_problem(Kind::Configuration, "", config.prune_obstacle());

@@ -538,8 +538,7 @@ impl Pages for AgentPages {
     fn metrics(&self) -> Result<String, String> {
         let now = self.shared.clock.now();
         let current = self.shared.lock();
-        let waiting = Timestamp::from_millisecond(current.state.waiting_since_ms);
-        let waiting = waiting.ok().filter(|since| *since > Timestamp::UNIX_EPOCH);
+        let waiting = current.health().waiting_since();
         let has_failed = current.state.failures > 0;
         self.metrics.show(&current, &self.backups, now);
         if let Some(witness) = &current.state.witness {

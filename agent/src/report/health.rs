@@ -185,7 +185,7 @@ impl Health<'_> {
     }
 
     /// When the first process in this state directory started, until a backup is complete.
-    fn waiting_since(&self) -> Option<Timestamp> {
+    pub(crate) fn waiting_since(&self) -> Option<Timestamp> {
         Timestamp::from_millisecond(self.state.waiting_since_ms).ok().filter(|at| !at.is_zero())
     }
 

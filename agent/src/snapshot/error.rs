@@ -181,15 +181,9 @@ impl BackupError {
 
     /// The error of the KMS, if that is the cause.
     pub(crate) fn kms_error(&self) -> Option<String> {
-        let of_chain = |error: &ChainError| match error {
-            ChainError::Keys(error) if error.is_kms() => Some(error.to_string()),
-            _ => None,
-        };
-        match self {
-            BackupError::Open(error) => error.kms_error().map(ToString::to_string),
-            BackupError::Chain(error) | BackupError::Snapshot(SnapshotError::Chain(error)) => {
-                of_chain(error)
-            }
+        match (self, self.of_chain()) {
+            (BackupError::Open(error), _) => error.kms_error().map(ToString::to_string),
+            (_, Some(ChainError::Keys(error))) if error.is_kms() => Some(error.to_string()),
             _ => None,
         }
     }
@@ -199,17 +193,29 @@ impl BackupError {
         matches!(self.kind(), "etcd" | "member" | "stream" | "spool" | "database")
     }
 
+    fn of_chain(&self) -> Option<&ChainError> {
+        match self {
+            BackupError::Chain(error) | BackupError::Snapshot(SnapshotError::Chain(error)) => {
+                Some(error)
+            }
+            _ => None,
+        }
+    }
+
     /// Whether the store is full.
     pub fn is_full(&self) -> bool {
-        let chain = match self {
-            BackupError::Chain(error) | BackupError::Snapshot(SnapshotError::Chain(error)) => error,
-            _ => return false,
-        };
         matches!(
-            chain,
-            ChainError::Store(StoreError::Full { .. })
-                | ChainError::Keys(AccessError::Store(StoreError::Full { .. }))
+            self.of_chain(),
+            Some(
+                ChainError::Store(StoreError::Full { .. })
+                    | ChainError::Keys(AccessError::Store(StoreError::Full { .. }))
+            )
         )
+    }
+
+    /// Whether the store has lost an object of the chain.
+    pub(crate) fn is_loss(&self) -> bool {
+        self.of_chain().is_some_and(ChainError::is_loss)
     }
 
     /// Whether the store could not be reached.

@@ -7,7 +7,7 @@
 
 use super::promise::{Window, known_damage};
 use super::{is_daily_check_due, repair};
-use crate::context::Context;
+use crate::context::{Context, THE_VAULT};
 use crate::log::{LogLink, Role};
 use crate::report::attempts::Attempts;
 use crate::report::problems::Kind;
@@ -103,7 +103,7 @@ impl<'a> Monitor<'a> {
         let recovery_key = context.attempts(Kind::RecoveryKey, "");
         let gap = context.attempts(Kind::ChainGap, "");
         let replica = store_number.checked_sub(1).map(|at| &context.config.vault.replicas[at]);
-        let reading = context.attempts(Kind::StoreCheck, replica.map_or("the vault", |url| url));
+        let reading = context.attempts(Kind::StoreCheck, replica.map_or(THE_VAULT, |url| url));
         Monitor {
             reading,
             context,
@@ -122,7 +122,15 @@ impl<'a> Monitor<'a> {
     /// Checks the store, which should have the log up to `newest` (an epoch and a revision), and
     /// shows its recovery point.
     pub(super) async fn check(&mut self, newest: Option<(u64, i64)>) -> Verdict {
-        let verdict = match self.look(newest).await {
+        let mut looked = self.look(newest).await;
+        if let Err(error) = &looked
+            && self.store_number == 0
+            && error.of_store().is_none()
+            && self.is_outage(error).await
+        {
+            looked = self.look_without_kms(newest).await;
+        }
+        let verdict = match looked {
             Ok(verdict) => verdict,
             Err(error) if self.is_outage(&error).await => Verdict::Unknown,
             Err(error) if error.of_store().is_some_and(StoreError::is_temporary) => {
@@ -179,19 +187,7 @@ impl<'a> Monitor<'a> {
         let known = self.chain.take().filter(|(_, read_ms)| !is_daily_check_due(*read_ms, now_ms));
         let (known, read_ms) = known.unzip();
         let mut vault = place.open(VaultOptions { known, ..place.options() }).await?;
-        let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
-        // A restore lists the older epochs too, so what has failed the window may fail a restore.
-        let mut log = match self.window.has_failed() {
-            true => Log::list_ends(vault.chain()).await?,
-            false => Log::list_ends_after(vault.chain(), &latest).await?,
-        };
-        if let Some(earlier) = &self.log {
-            log = log.knowing(earlier);
-        }
-        self.log = Some(log.clone());
-        self.report_damage(vault.chain());
-        let found =
-            Restorable::with_listing(vault.chain(), Scope::Newest, async { Ok(log) }).await?;
+        let found = self.restorable(vault.chain()).await?;
         found.check_keys(vault.chain()).await?;
         let problem = found.problem.clone().or_else(|| lacks_end(&vault, &found, newest?));
         if self.store_number == 0 && (problem.is_some() || !vault.chain().gaps().is_empty()) {
@@ -233,6 +229,32 @@ impl<'a> Monitor<'a> {
             self.chain = Some((vault.into_chain(), read_ms.unwrap_or(now_ms)));
         }
         Ok(problem.map_or(Verdict::Sound, Verdict::Problem))
+    }
+
+    /// The keys in memory can show a loss, but not that a restore would open the vault.
+    async fn look_without_kms(
+        &mut self,
+        newest: Option<(u64, i64)>,
+    ) -> Result<Verdict, CheckError> {
+        let vault = self.context.vault.current().await?;
+        let found = self.restorable(vault.chain()).await?;
+        let problem = found.problem.clone().or_else(|| lacks_end(&vault, &found, newest?));
+        Ok(problem.map_or(Verdict::Unknown, Verdict::Problem))
+    }
+
+    /// Lists what a restore of the newest state lists.
+    async fn restorable(&mut self, chain: &Chain) -> Result<Restorable, CheckError> {
+        // What has failed the window may fail a restore of an earlier state.
+        let mut log = match self.window.has_failed() {
+            true => Log::list_ends(chain).await?,
+            false => Log::list_ends_for_newest(chain).await?,
+        };
+        if let Some(earlier) = &self.log {
+            log = log.knowing(earlier);
+        }
+        self.log = Some(log.clone());
+        self.report_damage(chain);
+        Ok(Restorable::with_listing(chain, Scope::Newest, async { Ok(log) }).await?)
     }
 
     /// Gives the store's account the damage that this agent knows. It has read the vault's findings
@@ -297,6 +319,8 @@ pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
     if has_problem() {
         monitor.due = Instant::now();
     }
+    link.has_loss
+        .send_replace(context.has_problem(Kind::VaultLoss) || monitor.reading.is_problem());
     let mut requests = link.check_wanted.subscribe();
     let mut attempts = context.attempts(Kind::VaultLoss, "");
     let (mut was_problem, mut is_asked, mut next_backup) = (false, false, Instant::now());
@@ -323,18 +347,20 @@ pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
             monitor.check(epoch.map(|epoch| (epoch, stored))).await
         };
         match &verdict {
+            // A restore would fail at the requests that keep failing the check.
+            Verdict::Unknown if monitor.reading.is_problem() => {}
             Verdict::Unknown => continue,
             Verdict::Sound => attempts.succeeded(),
             // The first one may come from a prune or a commit at the same moment.
             Verdict::Problem(_) if !was_problem => {}
-            Verdict::Problem(text) => {
-                attempts.raise(text);
-                if Instant::now() >= next_backup && context.shared.lock().state.failures == 0 {
-                    next_backup = Instant::now()
-                        + context.config.schedule.longest_retry.max(interval(context));
-                    link.backup_wanted.notify_one();
-                }
-            }
+            Verdict::Problem(text) => attempts.raise(text),
+        }
+        let has_lasted = was_problem && verdict != Verdict::Sound;
+        if has_lasted && Instant::now() >= next_backup && context.shared.lock().state.failures == 0
+        {
+            next_backup =
+                Instant::now() + context.config.schedule.longest_retry.max(interval(context));
+            link.backup_wanted.notify_one();
         }
         (was_problem, is_asked) = (verdict != Verdict::Sound, false);
         link.has_loss.send_replace(was_problem);

@@ -5,7 +5,7 @@ use super::logged::*;
 use super::packs::pack_and_prune;
 use super::recorded::*;
 use super::restorable::passed_without_privileges;
-use super::running::{Agent, configure};
+use super::running::{Agent, QUICK, configure};
 use holdfast_peers::any_etcd;
 use holdfast_tests::etcd::Etcd;
 use holdfast_tests::site::{Login, Site};
@@ -139,6 +139,44 @@ async fn the_agent_repairs_a_lost_pack_a_damaged_segment_and_a_lost_commit_from_
     }
     assert_eq!(printed(site, "get key --revision 4").await, "4");
     assert!(configured(site, "vault check --level 2").await.succeeded);
+}
+
+#[tokio::test]
+async fn the_agent_repairs_a_hole_near_the_end_of_the_log_from_a_replica() {
+    let (mut log, replica, mut objects) = (Recorded::start().await, Site::on_disk(), Vec::new());
+    for value in ["3", "4", "5"] {
+        objects.push(log.write([put("key", value, 0)]).await.1);
+    }
+    let site = &log.site;
+    site.succeed(&site.on_vault(&["vault", "copy", "--to", replica.url()])).await;
+    configure(site, "", &format!("  replicas: {}\n", replica.url()));
+    let mut agent = active(site).await;
+    agent.until(HOLES, |holes| holes == 0.0).await;
+    std::fs::remove_file(&objects[1]).unwrap();
+    // Each commit makes the agent look.
+    on_vault(site, "vault pin 2 --reason look").await;
+    agent.wait("the repair", |_| objects[1].exists()).await;
+    assert_eq!(printed(site, "get key --revision 4").await, "4");
+}
+
+#[tokio::test]
+async fn a_running_agent_bridges_a_gap_after_the_last_commit_that_it_has_read() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    site.configure_agent(&etcd, Login::default());
+    configure(&site, QUICK, "");
+    site.init().await;
+    let mut agent = Agent::start(&site, &[]);
+    agent.until("holdfast_jobs_completed_total{job=\"prune\"}", |prunes| prunes > 0.0).await;
+    for reason in ["lost", "head"] {
+        assert!(on_vault(&site, &format!("vault pin 2 --reason {reason}")).await.succeeded);
+    }
+    let lost = files(&site.path("vault"), "/commit/").into_keys().nth_back(1).unwrap();
+    std::fs::remove_file(&lost).unwrap();
+    write(&etcd.client(), [put("key", "later", 0)]).await;
+    configured(&site, "backup").await;
+    agent.until("holdfast_snapshot_number", |newest| newest > 2.0).await;
+    assert!(!lost.exists());
+    assert_eq!(printed(&site, "get key").await, "later");
 }
 
 #[tokio::test]

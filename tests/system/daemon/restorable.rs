@@ -270,6 +270,8 @@ async fn assert_alarm_for_folder(alarm: &str, break_folder: impl Fn(&Path)) -> (
     // Each commit makes the agent look.
     on_vault(&log.site, &format!("vault pin {snapshot} --reason look")).await;
     agent.says(503, alarm).await;
+    // A new snapshot may help.
+    agent.until("holdfast_snapshot_number", |newest| Some(newest) > snapshot.as_f64()).await;
     drop(agent);
     (log, folder.to_owned())
 }

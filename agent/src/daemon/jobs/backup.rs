@@ -59,6 +59,10 @@ impl Worker {
                         self.context.shared.lock().state.skip_searched(number);
                     }
                 }
+                // The monitor repairs or bridges the chain.
+                if error.is_loss() {
+                    self.link.check_wanted.send_replace(());
+                }
                 if error.is_full() && self.context.config.prune.enabled {
                     // A prune normally follows a completed backup, but a full store lets no backup
                     // complete.
