@@ -5,6 +5,8 @@
 
 use holdfast_api::mvccpb::Event;
 use holdfast_core::record::KeyValue;
+use holdfast_policies::history::MARKS;
+use holdfast_vault::format::Record;
 use std::collections::HashSet;
 
 /// The largest revision that the log takes. Only a deletion of very many keys is larger.
@@ -15,6 +17,22 @@ const MAX_REVISION_BYTES: usize = 64 << 20;
 pub(super) struct Revision {
     pub(super) main: i64,
     pub(super) events: Vec<Event>,
+}
+
+impl Revision {
+    /// Visits each record with its content, and says whether it is among the last [`MARKS`].
+    pub(super) fn for_each_record(&self, mut visit: impl FnMut(&Record<'_>, &KeyValue<'_>, bool)) {
+        let (mut value, mut left) = (Vec::new(), self.events.len());
+        for (sub, event) in (0..).zip(&self.events) {
+            let content = stored(event);
+            value.clear();
+            content.encode(&mut value);
+            left -= 1;
+            let record =
+                Record { main: self.main, sub, tombstone: event.is_delete(), value: &value };
+            visit(&record, &content, left < usize::from(MARKS));
+        }
+    }
 }
 
 /// What cannot happen on a sound watch, or cannot be stored.

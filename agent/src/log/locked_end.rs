@@ -1,17 +1,16 @@
 //! Finds the end of the log while the KMS does not open the last writer's data key.
 //!
-//! The records stay unreadable then, but the last log object names the digest of its last record.
-//! If etcd has that record at that revision, etcd's own records stand in for the stored ones.
+//! The records stay unreadable then, so etcd's own stand in for them if two witnesses agree. A
+//! process of etcd that the last writer saw still runs, so the cluster was not rolled back. And etcd
+//! has the record whose digest the last log object names, which alone would not show the others.
 
-use super::LogError;
-use super::events::{Assembler, stored};
+use super::events::Assembler;
 use super::watch::all_keys_from;
+use super::{LogError, copy};
 use crate::etcd::continuity::HistoryEnd;
 use holdfast_api::client::Client;
-use holdfast_policies::history::MARKS;
 use holdfast_vault::Vault;
 use holdfast_vault::chain::ChainError;
-use holdfast_vault::format::Record;
 use holdfast_vault::log::{Log, LogSummary};
 use holdfast_vault::snapshot::SnapshotError;
 use std::sync::Arc;
@@ -34,6 +33,7 @@ impl super::Log<'_> {
         });
         let limit = self.context.config.etcd.request_timeout;
         if let Some(last) = last
+            && copy::has_known_process(self.context, client, vault).await?
             && let Ok(Some(end)) = tokio::time::timeout(limit, served_end(client, &last)).await
             && end.digest() == last.message.last_record_digest
         {
@@ -55,13 +55,12 @@ async fn served_end(client: &Client, last: &LogSummary) -> Option<HistoryEnd> {
             break first;
         }
     };
-    let (mut end, mut value) = (HistoryEnd::default(), Vec::new());
+    let mut end = HistoryEnd::default();
     end.cluster_id = last.message.etcd_cluster_id;
-    let skipped = revision.events.len().saturating_sub(MARKS.into());
-    for (sub, event) in (0..).zip(&revision.events).skip(skipped) {
-        value.clear();
-        stored(event).encode(&mut value);
-        end.add(&Record { main: revision.main, sub, tombstone: event.is_delete(), value: &value });
-    }
+    revision.for_each_record(|record, _, is_mark| {
+        if is_mark {
+            end.add(record);
+        }
+    });
     Some(end).filter(|end| !end.digest().is_empty())
 }

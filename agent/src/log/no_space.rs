@@ -58,7 +58,7 @@ impl Log<'_> {
             self.link.has_writer_without_lease.send_replace(true);
             let proof = if missing.is_some() { Proof::Pace } else { Proof::ClockOrPace };
             let epoch = vault.head().epoch;
-            let sign = rival::evidence(&self.context.config, vault, proof).await?;
+            let sign = rival::evidence(self.context, vault, proof).await?;
             if !rival::is_full(&lease.client).await {
                 tokio::time::sleep(HEAD_START).await;
                 return Ok(false);

@@ -1,16 +1,15 @@
 //! Collects revisions into the next log object, and seals it into the spool.
 
-use super::events::{Revision, stored};
+use super::events::Revision;
 use super::{Incident, Log, Sealed};
 use crate::etcd::continuity::HistoryEnd;
 use crate::etcd::leases::KnownLeases;
 use crate::report::metrics::gauge;
 use holdfast_kube::deletions::Watch;
 use holdfast_kube::key_ids::is_sensitive;
-use holdfast_policies::history::MARKS;
 
 use holdfast_vault::chain::ChainError;
-use holdfast_vault::format::{LogRecords, Record};
+use holdfast_vault::format::LogRecords;
 use holdfast_vault::log::{LogWriter, STAND_IN_TTL_SECONDS};
 use holdfast_vault::proto::{LeaseList, LogGap, LogLease, LogObject};
 use std::cell::RefCell;
@@ -120,38 +119,31 @@ impl<'a> Recorder<'a> {
     pub(super) fn add(&mut self, revision: &Revision, now_ms: i64) {
         assert_eq!(revision.main, self.through() + 1, "revisions are contiguous");
 
-        let (mut value, mut left) = (Vec::new(), revision.events.len());
-        for (sub, event) in (0..).zip(&revision.events) {
-            let content = stored(event);
-            value.clear();
-            content.encode(&mut value);
-            let record =
-                Record { main: revision.main, sub, tombstone: event.is_delete(), value: &value };
+        revision.for_each_record(|record, content, is_mark| {
             self.records.push(
-                &record,
+                record,
                 content.key,
                 is_sensitive(content.key, content.value, &self.sensitive_prefixes),
             );
-            let written = (!event.is_delete()).then_some(content.value);
+            let written = (!record.tombstone).then_some(content.value);
             if let Some(text) =
                 self.deletions.as_mut().and_then(|it| it.observe(content.key, written, now_ms))
             {
                 tracing::info!(revision = revision.main, text, "Objects were deleted.");
                 drop(self.log.context.shared.deletions.0.send(text));
             }
-            left -= 1;
-            if left < usize::from(MARKS) {
-                self.end.add(&record);
+            if is_mark {
+                self.end.add(record);
             }
             if content.lease != 0 {
                 let first = *self.used_leases.entry(content.lease).or_insert(revision.main);
                 if self.current_leases.insert(content.lease) && first < revision.main {
                     self.reused_leases.insert(content.lease, revision.main);
                 }
-            } else if event.is_delete() {
+            } else if record.tombstone {
                 self.current_leases.clear();
             }
-        }
+        });
 
         self.object.time_deltas_ms.push(now_ms - std::mem::replace(&mut self.last_time_ms, now_ms));
         self.unsealed_since.get_or_insert_with(Instant::now);

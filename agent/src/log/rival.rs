@@ -78,7 +78,7 @@ pub(crate) async fn is_lease_renewed(client: &Client, vault: &Vault) -> Result<b
 /// A sign that the log of the vault's timeline goes on.
 async fn writer_sign(context: &Context, vault: &mut Vault) -> Result<Option<String>, ChainError> {
     let Some(watched) = current_epoch(vault.head()).cloned() else { return Ok(None) };
-    let stored = evidence(&context.config, vault, Proof::ClockOrPace).await?;
+    let stored = evidence(context, vault, Proof::ClockOrPace).await?;
     // The successor's agents cannot begin an epoch in this timeline, so a new one counts too.
     vault.refresh().await?;
     let begun = current_epoch(vault.head())
@@ -97,7 +97,7 @@ async fn twin(
 ) -> Result<Option<Twin>, ChainError> {
     let may_be_full = async || has_no_space(client).await.unwrap_or(true);
     let was_full = may_be_full().await;
-    let Some(sign) = evidence(&context.config, vault, Proof::ClockOrPace).await? else {
+    let Some(sign) = evidence(context, vault, Proof::ClockOrPace).await? else {
         return Ok(None);
     };
     if was_full {
@@ -130,14 +130,22 @@ async fn has_no_space(client: &Client) -> Option<bool> {
 /// Watches the log until even an idle cluster would have added to it, unless it is long overdue or
 /// its writer has stopped. Gives the sign of life; objects that come late from a spool are none.
 pub(super) async fn evidence(
-    config: &Config,
+    context: &Context,
     vault: &mut Vault,
     proof: Proof,
 ) -> Result<Option<String>, ChainError> {
+    // No writer can be heard while the store is away.
+    let failed_at = context.shared.lock().store_failed_at;
+    let audible = failed_at.map_or(Duration::MAX, |at| at.elapsed());
+    watch(vault, proof, |silence| idle_time(&context.config, silence.min(audible))).await
+}
+
+/// The time in which even an idle cluster adds to a silent log; `None`: it is long overdue.
+fn idle_time(config: &Config, silence: Duration) -> Option<Duration> {
     let log = config.revision_log.unwrap_or_default();
     let every = log.recovery_point;
-    let time = |silence| log.heartbeat().saturating_sub(silence).max(every) + every + DELAY;
-    watch(vault, proof, |silence| (silence <= log.overdue()).then(|| time(silence))).await
+    let time = log.heartbeat().saturating_sub(silence).max(every) + every + DELAY;
+    (silence <= log.overdue()).then_some(time)
 }
 
 /// Watches the log for a sign of life of its writer, for `holdfast run`.
@@ -148,7 +156,7 @@ pub async fn evidence_of_any_cluster(
     config: &Config,
     vault: &mut Vault,
 ) -> Result<Option<String>, ChainError> {
-    evidence(config, vault, Proof::ClockOrPace).await
+    watch(vault, Proof::ClockOrPace, |silence| idle_time(config, silence)).await
 }
 
 /// Watches the log for a sign of life of a cluster that is written to all the time, as under
