@@ -7,8 +7,8 @@
 #   tests/check.sh --all       all stages and all tests, on both servers
 #   tests/check.sh STAGE...    `tools`, `build` and these
 #
-# SEED chooses the slow stage, the long tests, the server and the inputs of the property tests; its default comes from
-# the commit.
+# SEED chooses the slow stage, the long tests, the server, and the inputs of the property tests and of the simulator. Its
+# default comes from the commit.
 # A stage exits with 77 if this machine cannot run all of it. With CI set, that is a failure, except for `recovery`.
 # shellcheck disable=SC2317,SC2329  # the stages are called by their names
 set -uo pipefail
@@ -31,6 +31,8 @@ seed=${SEED:-$((16#$(git rev-parse --short=7 HEAD 2>/dev/null || echo 1)))}
 [[ $seed =~ ^(0|[1-9][0-9]{0,17})$ ]] ||
   { echo "check: SEED is $seed; it must be a decimal number of at most 18 digits without leading zeros" >&2; exit 2; }
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$seed}
+# The agent's simulator needs a minute for these. A number, unlike a time, gives the same schedules on every machine.
+export SIM_FIRST=$seed SIM_COUNT=8
 
 stage_tools() {
   local stage names

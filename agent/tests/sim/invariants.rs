@@ -206,7 +206,10 @@ impl World<'_> {
             let point = stored.recovery_point();
             claimed_ms =
                 point.filter(|it| newest.as_ref().is_some_and(|own| own.revision == it.revision));
-            if store == VAULT && !has_lost {
+            // A restore follows the later epoch, and that may be a clone's.
+            let has_rival = self.schedule.may_compete(now)
+                && self.schedule.has_had_fault(now, |fault| fault == Fault::Clone);
+            if store == VAULT && !has_lost && !has_rival {
                 self.check_window(&stored)?;
             }
         }

@@ -1,6 +1,6 @@
 //! Which faults excuse a duty that has stopped, or explain a problem. Pure.
 
-use super::schedule::{CALM, END, Fault, REPLICA, Schedule, Step, VAULT};
+use super::schedule::{CALM, END, Fault, Outage, REPLICA, Schedule, Step, VAULT};
 use holdfast_agent::report::problems::Kind;
 
 /// When a person looks at two histories that compete.
@@ -40,6 +40,14 @@ fn explanation(fault: Fault, kind: Kind, node: usize) -> Option<u64> {
     is_cause.then_some(lasts)
 }
 
+/// Whether the vault is away for all agents, long enough for one that starts at this second to
+/// notice.
+fn is_shared_outage(Step(fault, at, lasts): Step, start: u64) -> bool {
+    matches!(fault, Fault::StoreDown(VAULT, None, Outage::Refuses | Outage::Hangs))
+        && start + RESUMES <= at + lasts
+        && start >= at
+}
+
 impl Schedule {
     /// Whether no fault that `disturbs` has lasted in the `window` of seconds up to `now`.
     pub(super) fn is_quiet(&self, now: u64, window: u64, disturbs: impl Fn(Fault) -> bool) -> bool {
@@ -58,9 +66,12 @@ impl Schedule {
         let disturbs = |it| !matches!(it, Clone | Copy(_) | Compact | ClockJump(..) | NoSpace);
         let silences = |fault: Fault| (0..self.members()).any(|member| fault.stops_member(member));
         self.steps.iter().filter(|step| step.1 <= now).any(|&Step(fault, at, lasts)| match fault {
-            Clone => self.faults(at + lasts, lasts + 300).any(disturbs),
+            Clone => self.steps.iter().any(|step| {
+                let is_near = step.1 <= at + lasts && at <= step.1 + step.2 + 300;
+                is_near && disturbs(step.0) && !is_shared_outage(*step, at)
+            }),
             Copy(_) => self.faults(at + lasts, lasts).any(silences),
-            _ => matches!(fault, Fault::Rollback(_)),
+            _ => fault.rollback().is_some(),
         })
     }
 
@@ -71,7 +82,13 @@ impl Schedule {
 
     /// Whether a node's problem has a cause. Any later fault may keep the agent from ending it.
     pub(super) fn explains(&self, now: u64, kind: Kind, node: usize) -> bool {
-        let mut times = self.faults(now, END).filter_map(|fault| explanation(fault, kind, node));
+        // After a restart and a compaction, only the keys that are left tell of an old disk.
+        let is_doubt = kind == Kind::SnapshotFinding
+            && self.has_had_fault(now, |fault| matches!(fault, Fault::EtcdDown(_)));
+        let mut times = self.faults(now, END).filter_map(|fault| match fault {
+            Fault::Compact if is_doubt => Some(2 * NEXT_BACKUP),
+            _ => explanation(fault, kind, node),
+        });
         times.any(|lasts| !self.is_quiet(now, lasts, |_| true) || self.waits_for_person(now, lasts))
     }
 
@@ -92,9 +109,11 @@ impl Schedule {
         let lacks = |store| {
             move |fault: Fault| fault.stops() == Some(node) || fault.outage(store, node).is_some()
         };
-        // Only an agent that was there before the KMS failed has the keys.
+        // Only an agent that was there before the KMS failed has the keys. After a restart of etcd,
+        // it also needs that of the last writer.
+        let has_restarted = self.has_had_fault(now, |fault| fault.stops_member(node));
         let has_keys = self.is_quiet(now, window, |fault| fault == Fault::KmsDown)
-            || !self.has_had_fault(now, lacks(VAULT));
+            || !self.has_had_fault(now, lacks(VAULT)) && (self.nodes == 1 || !has_restarted);
         // Without the vault, only the writer of the log goes on, and only from its own spool.
         let may_change_writer = |fault| match fault {
             Fault::Crash(_) | Fault::Stop(_) => self.nodes > 1,

@@ -12,7 +12,7 @@ pub(super) const CALM: u64 = 2100;
 pub(super) const END: u64 = 3900;
 
 /// The number of kinds of faults.
-const KINDS: usize = 16;
+const KINDS: usize = 17;
 
 /// The numbers of the stores.
 pub(super) const VAULT: usize = 0;
@@ -43,7 +43,7 @@ pub(super) enum Fault {
     /// That store loses one of the objects with this in their names, counted from the newest.
     LostObject(usize, Object, usize),
     KmsDown,
-    /// The node's clock is wrong by so many seconds.
+    /// The node's clock is wrong by so many seconds, and those of clones and copies the other way.
     ClockJump(usize, i64),
     EtcdDown(Option<usize>),
     Compact,
@@ -51,6 +51,8 @@ pub(super) enum Fault {
     NoSpace,
     /// etcd stops, and all members start on disks that are so many seconds old.
     Rollback(u64),
+    /// After such a rollback, the clients at once change the same keys again, to other values.
+    Redo(u64),
     /// etcd is lost, and at the end Holdfast restores it at the same addresses.
     Restore,
     /// A copy of etcd's disks runs in a network of its own, with an agent for the same vault.
@@ -100,10 +102,18 @@ impl Fault {
         }
     }
 
+    /// By how many seconds it puts etcd back.
+    pub(super) fn rollback(self) -> Option<u64> {
+        match self {
+            Fault::Rollback(age) | Fault::Redo(age) => Some(age),
+            _ => None,
+        }
+    }
+
     pub(super) fn stops_member(self, member: usize) -> bool {
         match self {
             Fault::EtcdDown(which) => which.is_none_or(|which| which == member),
-            _ => matches!(self, Fault::Rollback(_) | Fault::Restore),
+            _ => self.rollback().is_some() || self == Fault::Restore,
         }
     }
 
@@ -115,7 +125,7 @@ impl Fault {
 
     /// Whether etcd has another history afterwards, or beside it.
     pub(super) fn forks(self) -> bool {
-        matches!(self, Fault::Rollback(_) | Fault::Restore | Fault::Clone | Fault::Copy(_))
+        self.rollback().is_some() || matches!(self, Fault::Restore | Fault::Clone | Fault::Copy(_))
     }
 
     /// One of each kind.
@@ -146,6 +156,7 @@ impl Fault {
             Fault::Compact,
             Fault::NoSpace,
             Fault::Rollback(age),
+            Fault::Redo(age),
             Fault::Restore,
             Fault::Clone,
             Fault::Copy(dice.pick(&[1, 100_000])),

@@ -2,7 +2,7 @@
 
 use super::dice::Dice;
 use super::etcd::{Disk, Etcd};
-use super::history::{History, State};
+use super::history::{Change, History, State};
 use super::invariants::Seen;
 use super::needs::PERSON;
 use super::node::{Files, Node, START_MS, SimClock};
@@ -26,6 +26,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 pub(super) const ADDRESSES: [&str; 2] = ["s3://vault/etcd", "s3://replica/etcd"];
+
+/// The nodes of clones and copies have numbers from this one on.
+const FIRST_CLONE: usize = 10;
 
 /// What all nodes share.
 pub(super) struct Outside {
@@ -155,7 +158,7 @@ impl<'a> World<'a> {
             Fault::OldDisk(node, age) if left <= age && node < self.nodes.len() => {
                 self.old_files.entry(place).or_insert_with(|| self.nodes[node].disk());
             }
-            Fault::Rollback(age) if left <= age => {
+            Fault::Rollback(age) | Fault::Redo(age) if left <= age => {
                 self.old_disks.entry(place).or_insert_with(|| lock(&self.etcd).disk.clone());
             }
             _ => {}
@@ -183,7 +186,10 @@ impl<'a> World<'a> {
             }
             Fault::NoSpace => lock(&self.etcd).fill(),
             Fault::Clone => {
-                let disk = lock(&self.etcd).disk.clone();
+                let mut disk = lock(&self.etcd).disk.clone();
+                // A full etcd takes only deletions, and no client of the model makes one then.
+                let key = disk.history.live.keys().next().filter(|_| disk.is_full).cloned();
+                disk.history.write(key.map(|key| (key, None)));
                 self.start_clone(place, disk, None).await;
             }
             Fault::Copy(index) => {
@@ -200,7 +206,7 @@ impl<'a> World<'a> {
         let mut etcd = Etcd::new(disk);
         etcd.run(|_| true, self.outside.clock.now_ms());
         let etcd = Arc::new(Mutex::new(etcd));
-        let mut node = Node::new(10 + place, &etcd, &self.outside);
+        let mut node = Node::new(FIRST_CLONE + place, &etcd, &self.outside);
         node.neighbour = neighbour;
         node.start(&self.outside).await;
         self.clones.insert(place, (etcd, node));
@@ -208,9 +214,14 @@ impl<'a> World<'a> {
 
     async fn end(&mut self, place: usize, fault: Fault) {
         match fault {
-            Fault::Rollback(_) => {
+            Fault::Rollback(_) | Fault::Redo(_) => {
+                let lost = lock(&self.etcd).disk.history.changes.clone();
                 self.replace_etcd(self.old_disks[&place].clone());
-                lock(&self.etcd).free();
+                let etcd = &mut lock(&self.etcd);
+                etcd.free();
+                if matches!(fault, Fault::Redo(_)) {
+                    redo(etcd, &lost);
+                }
             }
             Fault::NoSpace if !self.schedule.reclaims => lock(&self.etcd).free(),
             Fault::Restore => {
@@ -310,6 +321,7 @@ impl<'a> World<'a> {
         for node in self.nodes.iter().chain(self.clones.values().map(|it| &it.1)) {
             let jumps = faults.iter().map(|fault| match fault {
                 Fault::ClockJump(number, seconds) if *number == node.number => seconds * 1000,
+                Fault::ClockJump(_, seconds) if node.number >= FIRST_CLONE => -seconds * 1000,
                 _ => 0,
             });
             node.clock.error_ms.store(jumps.sum(), Ordering::Relaxed);
@@ -317,6 +329,18 @@ impl<'a> World<'a> {
                 line.set(faults.iter().find_map(|fault| fault.outage(store, node.number)));
             }
         }
+    }
+}
+
+/// Repeats the changes that etcd lacks, with other values. The deletions get the same records.
+fn redo(etcd: &mut Etcd, changes: &[Change]) {
+    let lost = changes.partition_point(|it| it.at.revision.main <= etcd.disk.history.revision);
+    for revision in changes[lost..].chunk_by(|a, b| a.at.revision.main == b.at.revision.main) {
+        let revision = revision.iter().filter(|change| !change.kv.key.is_empty());
+        etcd.disk.history.write(revision.map(|Change { at, kv }| {
+            (kv.key.clone(), (!at.tombstone).then(|| ([&kv.value[..], b"!"].concat().into(), 0)))
+        }));
+        etcd.commit();
     }
 }
 
