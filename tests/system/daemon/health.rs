@@ -411,7 +411,11 @@ async fn agents_of_two_versions_share_a_vault_in_both_roles() {
                 both[..count].iter().all(|words| text.contains(words)).then_some(()).ok_or(text)
             })
             .await;
-            site.back_up().await;
+            // A released agent does not say which of its alarms concern the backup.
+            match *first == new {
+                true => site.back_up().await,
+                false => site.back_up_short(both[0]).await,
+            };
         }
         writer.signal("TERM");
         writer.ended().await;
