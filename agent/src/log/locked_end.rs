@@ -1,8 +1,8 @@
 //! Finds the end of the log while the KMS does not open the last writer's data key.
 //!
 //! The records stay unreadable then, so etcd's own stand in for them if two witnesses agree. A
-//! process of etcd that the last writer saw still runs, so the cluster was not rolled back. And etcd
-//! has the record whose digest the last log object names, which alone would not show the others.
+//! process of etcd that the last writer saw still runs, so the cluster was not rolled back. And
+//! etcd has the record whose digest the last log object names.
 
 use super::events::Assembler;
 use super::watch::all_keys_from;

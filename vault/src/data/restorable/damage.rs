@@ -62,8 +62,8 @@ impl Chain {
         self.access().store().damage()
     }
 
-    /// The snapshots that need an object which is given up, or known to be lost or unavailable, each
-    /// with the condition of its worst object.
+    /// The snapshots that need an object which is given up, or known to be lost or unavailable,
+    /// each with the condition of its worst object.
     pub fn broken_snapshots(&self) -> BTreeMap<u64, Condition> {
         let snapshots = self.catalogue().numbers();
         let mut broken = BTreeMap::new();
