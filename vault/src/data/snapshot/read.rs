@@ -260,7 +260,7 @@ impl SnapshotReader {
                 Ok::<(), E>(())
             });
             match read.await? {
-                None => return Ok(progress.explain(proof.verify(&self.entry, self.facts()))?),
+                None => return Ok(progress.explain(proof.verify(&self.entry, self.body()))?),
                 Some(missing) => fresh = Some(progress.replan(missing).await?),
             }
         }
@@ -381,14 +381,14 @@ impl Proof {
     fn verify(
         self,
         entry: &CatalogueEntry,
-        facts: Facts,
+        body: &Body,
     ) -> Result<VerifiedSnapshot, SnapshotError> {
-        let number = entry.number;
+        let (number, facts) = (entry.number, body.facts.clone().unwrap_or_default());
         let wrong = |detail: String| SnapshotError::Contradiction { number, detail };
         let given = (self.records, self.tombstones, self.bytes);
         let stored = (facts.record_count, facts.tombstone_count, facts.live_bytes);
-        // Up to 0.2.0, the totals of a contested snapshot count the versions that are left out.
-        if given.0 != stored.0 || given != stored && !entry.contested {
+        // Up to 0.2.0, the totals count the version of a contested record that is left out.
+        if given.0 != stored.0 || given != stored && body.contested.is_empty() {
             return Err(wrong(format!(
                 "{} records, {} tombstones and {} bytes were read, but {}, {} and {} were backed \
                  up",
@@ -427,14 +427,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_contested_snapshot_may_have_other_bytes_than_its_totals() {
+    fn only_a_snapshot_with_a_contested_record_may_have_other_bytes_than_its_totals() {
         let passes = |contested, record_count, live_bytes| {
             let mut proof = Proof::new(false);
             proof.add(&Record { main: 2, sub: 0, tombstone: false, value: b"kept" });
-            let entry = CatalogueEntry { contested, ..CatalogueEntry::default() };
-            proof.verify(&entry, Facts { record_count, live_bytes, ..Facts::default() }).is_ok()
+            let entry = CatalogueEntry { contested: true, ..CatalogueEntry::default() };
+            let facts = Some(Facts { record_count, live_bytes, ..Facts::default() });
+            let contested = vec![Default::default(); contested];
+            proof.verify(&entry, &Body { facts, contested, ..Body::default() }).is_ok()
         };
-        assert!(passes(false, 1, 4) && passes(true, 1, 5));
-        assert!(!passes(false, 1, 5) && !passes(true, 2, 4));
+        assert!(passes(0, 1, 4) && passes(1, 1, 5));
+        assert!(!passes(0, 1, 5) && !passes(1, 2, 4));
     }
 }

@@ -14,7 +14,7 @@ use crate::data::snapshot::SnapshotError;
 use crate::data::snapshot::merge::{Decoded, Merge, PlannedFrame, Pull};
 use crate::data::snapshot::replan::Progress;
 use crate::format::{FrameBuffer, Record};
-use crate::proto::{CatalogueEntry, Facts};
+use crate::proto::{Body, CatalogueEntry};
 use crate::store::Store;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -34,7 +34,7 @@ pub struct RecordStream {
     options: ReadOptions,
     runtime: Option<tokio::runtime::Handle>,
     entry: CatalogueEntry,
-    facts: Facts,
+    body: Body,
     ended: bool,
     tail: Option<TailRecords>,
     threads: Vec<JoinHandle<()>>,
@@ -91,7 +91,7 @@ impl RecordStream {
             options,
             runtime: tokio::runtime::Handle::try_current().ok(),
             entry: reader.entry.clone(),
-            facts: reader.facts(),
+            body: reader.body().clone(),
             ended: false,
             tail: reader.tail().map(TailRecords::new),
             threads,
@@ -152,7 +152,7 @@ impl RecordStream {
             return Err(SnapshotError::Contradiction { number, detail });
         }
         let proof = std::mem::replace(&mut self.proof, Proof::new(false));
-        self.progress.explain(proof.verify(&self.entry, self.facts.clone()))
+        self.progress.explain(proof.verify(&self.entry, &self.body))
     }
 
     /// Makes a new plan after an object was missing, and goes on with that.
