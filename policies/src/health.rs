@@ -17,6 +17,8 @@ use std::ops::Range;
 pub struct Inventory {
     /// The numbers of the snapshots.
     pub snapshots: BTreeSet<u64>,
+    /// Those of them that the vault has given up, whatever a check finds.
+    pub given_up: BTreeSet<u64>,
     /// The observed objects, each with the snapshots that need it.
     pub objects: BTreeMap<String, Range<u64>>,
 }
@@ -58,7 +60,7 @@ impl Verdict {
 /// Judges all observations. Of several that say the same, the first is kept.
 pub fn assess(observations: &[Observation], inventory: &Inventory, now_ms: i64) -> Verdict {
     let newest = inventory.snapshots.last().copied().unwrap_or_default();
-    let mut verdict = Verdict::default();
+    let mut verdict = Verdict { broken: inventory.given_up.clone(), ..Verdict::default() };
     let mut loss = None;
     for found in standing(observations, now_ms) {
         let needed_by = match &found.subject {

@@ -101,10 +101,7 @@ fn judge(context: &Context, chain: &Chain) -> Verdict {
         .filter(|found| !matches!(found.subject, Subject::Object(_)));
     state.learned = learned.map(|found| Observation { until_ms: None, ..found.clone() }).collect();
     let metrics = &context.metrics;
-    let given_up = chain.given_up().map(|(_, number)| number).filter(|number| {
-        chain.catalogue().numbers().contains(number) && !verdict.broken.contains(number)
-    });
-    metrics.broken.set(gauge((verdict.broken.len() + given_up.count()) as u64));
+    metrics.broken.set(gauge(verdict.broken.len() as u64));
     let proven = chain.catalogue().entries().filter(|entry| entry.proven_level > 0);
     if let Some(newest) = proven.max_by_key(|entry| entry.proven_ms)
         && metrics.proven_time.get() < seconds(newest.proven_ms)

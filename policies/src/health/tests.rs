@@ -16,7 +16,11 @@ fn passed(check: Check, subject: Subject, time_ms: i64) -> Observation {
 
 fn judged(observations: &[Observation]) -> Verdict {
     let objects = [("old".to_owned(), 1..4), ("shared".to_owned(), 3..u64::MAX)].into();
-    assess(observations, &Inventory { snapshots: [1, 3, 5].into(), objects }, NOW)
+    assess(
+        observations,
+        &Inventory { snapshots: [1, 3, 5].into(), objects, given_up: [].into() },
+        NOW,
+    )
 }
 
 #[test]

@@ -201,7 +201,9 @@ pub fn inventory(chain: &Chain, observations: &[Observation]) -> Inventory {
         Some((id.clone(), stored.added..stored.removed.unwrap_or(u64::MAX)))
     };
     let objects = observations.iter().filter_map(needed_by).collect();
-    Inventory { snapshots: chain.catalogue().numbers(), objects }
+    let given_up = chain.given_up().map(|(_, number)| number);
+    let given_up = given_up.filter(|number| chain.catalogue().get(*number).is_some()).collect();
+    Inventory { snapshots: chain.catalogue().numbers(), given_up, objects }
 }
 
 /// The snapshots that a drill or a check has found broken as a whole, with the reason. Reports the

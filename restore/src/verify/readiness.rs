@@ -289,7 +289,7 @@ impl Findings {
         findings.add_old_key_problem(vault.old_key_problem().await);
         // Reported objects were read again, so one that a sound snapshot needs has been put back.
         if let Ok(Holdings { broken, .. }) = &holdings {
-            let Inventory { snapshots, objects } = &mut findings.inventory;
+            let Inventory { snapshots, objects, .. } = &mut findings.inventory;
             objects.retain(|_, needed_by| {
                 snapshots.range(needed_by.clone()).all(|number| broken.contains(number))
             });
