@@ -13,7 +13,6 @@ mod election;
 mod events;
 mod lag;
 mod link;
-mod locked_end;
 mod no_space;
 mod pacing;
 mod recorder;
@@ -223,9 +222,10 @@ async fn open(
     context: &Context,
     config: RevisionLogConfig,
 ) -> Result<(Arc<Access>, LogSpool), String> {
-    let vault = context.vault.current().await.map_err(|error| error.to_string())?;
+    let mut vault = context.vault.current().await.map_err(|error| error.to_string())?;
     let spool = open_spool(context, config, vault.access().cluster())?;
     spool.drop_foreign(vault.head().log_epochs(), &context.config.host);
+    resume::check_writable(context, &mut vault, &spool).await.map_err(|error| error.to_string())?;
     Ok((vault.access().clone(), spool))
 }
 

@@ -12,31 +12,24 @@ use holdfast_vault::{Vault, status};
 
 /// Whether this cluster may be a copy: another agent has written the log, and none of the etcd
 /// processes that it saw is known to run here. A cluster that fails to answer may be a copy too.
+#[holdfast_vault::boxed(?Send)]
 pub(super) async fn is_possible(
     context: &Context,
     client: &Client,
     vault: &Vault,
 ) -> Result<bool, ChainError> {
-    let has_other = has_other_writer(vault.head(), &context.shared.lock().state);
-    Ok(has_other && !has_known_process(context, client, vault).await?)
-}
-
-/// Whether a process of etcd that the log's last writer saw is known to run in this cluster.
-#[holdfast_vault::boxed(?Send)]
-pub(super) async fn has_known_process(
-    context: &Context,
-    client: &Client,
-    vault: &Vault,
-) -> Result<bool, ChainError> {
+    if !has_other_writer(vault.head(), &context.shared.lock().state) {
+        return Ok(false);
+    }
     let stored = match status::read(vault.access()).await {
         Err(AccessError::Store(error)) if error.is_temporary() => return Err(error.into()),
-        Err(_) => return Ok(false),
+        Err(_) => return Ok(true),
         Ok(status) => Report::of(&status).unwrap_or_default().started_ms,
     };
     let etcd = &context.config.etcd;
     let voters =
         async { Voters::find(etcd, client, client.serving().await?.0, etcd.dial_timeout).await };
-    let Ok(voters) = voters.await else { return Ok(false) };
+    let Ok(voters) = voters.await else { return Ok(true) };
     let own = voters.start_times(etcd).await;
-    Ok(stored.iter().any(|(id, started_ms)| own.get(id) == Some(&Some(*started_ms))))
+    Ok(!stored.iter().any(|(id, started_ms)| own.get(id) == Some(&Some(*started_ms))))
 }

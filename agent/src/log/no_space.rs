@@ -8,7 +8,7 @@ use super::election::{Grant, HEAD_START, Lease};
 use super::signs::Proof;
 use super::{Log, LogError, Role, copy, rival};
 use crate::admission::{Cluster, MAY_BE_COPY, has_other_writer};
-use crate::etcd::continuity::Continuity;
+use crate::etcd::continuity::{Continuity, HistoryEnd};
 use crate::report::problems::Kind;
 use holdfast_vault::{Vault, log};
 
@@ -39,7 +39,7 @@ impl Log<'_> {
         let mut attempts = self.context.attempts(Kind::LogWithoutLease, "");
         loop {
             let stored = log::Log::list_ends(vault.chain()).await?;
-            let (end, _) = self.history_end(vault, &stored, &lease.client).await?;
+            let (end, _) = HistoryEnd::of(vault, &stored).await?;
             // If this cluster differs or was refused, the takeover stops it while the writer lives.
             let Continuity::Continues { header, .. } = self.continuity(&end, &lease.client).await?
             else {

@@ -1,4 +1,4 @@
-//! Goes on with the log in the replicas after a restart, while the vault does not open.
+//! Goes on with the log in the replicas after a restart, while the vault takes no writes.
 //!
 //! A new epoch needs a commit in the vault. So the agent resumes its own, as if it had not stopped,
 //! and begins a new one when the vault is back. Two witnesses must agree that no other process has
@@ -8,7 +8,7 @@
 use super::election::Lease;
 use super::recorder::Recorder;
 use super::spool::LogSpool;
-use super::{Log, Place, Role};
+use super::{Log, LogError, Place, Role};
 use crate::context::Context;
 use crate::etcd::continuity::HistoryEnd;
 use crate::etcd::survey::connect;
@@ -16,6 +16,7 @@ use crate::report::problems::Kind;
 use crate::vaults::{self, REPLICA_TIMEOUT};
 use futures::future::join_all;
 use holdfast_vault::Vault;
+use holdfast_vault::chain::ChainError;
 use holdfast_vault::format::ClusterId;
 use holdfast_vault::log::{self, store_verified};
 use std::error::Error;
@@ -29,6 +30,23 @@ pub(super) struct Replica<'a> {
     /// The replica's address as the configuration has it.
     address: &'a str,
     pub(super) vault: Vault,
+}
+
+/// Fails while the log is better off in the replicas: the vault's newest epoch is the one in the
+/// spool, and the vault has taken no write of this process.
+pub(super) async fn check_writable(
+    context: &Context,
+    vault: &mut Vault,
+    spool: &LogSpool,
+) -> Result<(), ChainError> {
+    let is_own = spool.newest().is_some_and(|(epoch, _)| epoch == vault.head().epoch);
+    if is_own
+        && !context.config.vault.replicas.is_empty()
+        && let Err(error @ ChainError::Store(_)) = vault.prepare_to_write().await
+    {
+        return Err(error);
+    }
+    Ok(())
 }
 
 /// The replicas in which the log can go on. They get the objects in the spool first.
@@ -85,7 +103,7 @@ async fn catch_up(
 }
 
 impl Log<'_> {
-    /// Records into the spool and the `replicas` until the vault opens, another agent has taken
+    /// Records into the spool and the `replicas` until the vault is back, another agent has taken
     /// over, or this one ends. `self.access` is that of the first replica.
     #[holdfast_vault::boxed(?Send)]
     pub(super) async fn resume(&self, replicas: &[Replica<'_>]) -> Result<(), Box<dyn Error>> {
@@ -114,7 +132,7 @@ impl Log<'_> {
         let copies = join_all(replicas.iter().map(|replica| self.copy_after(place, replica)));
         let ended = tokio::select! {
             ended = recorder.run() => ended.map(drop),
-            () = self.until_vault_opens() => Ok(()),
+            () = self.until_vault_is_back() => Ok(()),
             () = lease.until_taken_over() => Ok(()),
             () = self.drain_timeout() => Ok(()),
             _ = copies => Ok(()),
@@ -130,10 +148,14 @@ impl Log<'_> {
         Ok(ended?)
     }
 
-    async fn until_vault_opens(&self) {
-        // Only an upload ends the problem: a vault that opens may still take no writes.
+    async fn until_vault_is_back(&self) {
+        // Only an upload ends the problem.
         let mut attempts = self.context.attempts(Kind::LogUpload, "").handed_over();
-        while let Err(error) = self.context.vault.current().await {
+        let look = async || {
+            let mut vault = self.context.vault.current().await?;
+            Ok::<_, LogError>(check_writable(self.context, &mut vault, &self.spool).await?)
+        };
+        while let Err(error) = look().await {
             attempts.note(&error.to_string());
             tokio::time::sleep(self.context.config.timings.chain_poll / 3).await;
         }

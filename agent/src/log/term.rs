@@ -104,7 +104,7 @@ impl Log<'_> {
         let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
         let stored = log::Log::list_ends(vault.chain()).await?;
         let served_revision = stored.newest().await?.map_or(0, |last| last.message.served_revision);
-        let (end, last) = self.history_end(vault, &stored, &lease.client).await?;
+        let (end, last) = HistoryEnd::of(vault, &stored).await?;
         // The agent of another cluster has a lease of its own, and must not replace the right one.
         let is_compacted = match self.continuity(&end, &lease.client).await? {
             Continuity::Continues { header, compact_revision } => {

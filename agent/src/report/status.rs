@@ -317,6 +317,7 @@ pub(crate) fn pending(
         || current.state.unrelated.is_some() && current.has_other_writer(now);
     let mut own = observations(&current, backups, &plan, now);
     let mut status = status(&current, backups, plan.clone(), now);
+    status.spare_wraps = access.spare_wraps();
     if is_refused {
         // Damage and drills are about the vault, whoever has found them.
         own.retain(|seen| {
@@ -429,6 +430,7 @@ impl Pending {
             care.started_ms = Report::of(&before).unwrap_or_default().started_ms;
         }
         status.observations = care.as_ref().map(Report::observations).unwrap_or_default();
+        status.spare_wraps.clear();
         keep_evidence(&mut status, before);
         write(&self.access, &status).await
     }

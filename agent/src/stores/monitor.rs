@@ -189,7 +189,7 @@ impl<'a> Monitor<'a> {
         let mut vault = place.open(VaultOptions { known, ..place.options() }).await?;
         let found = self.restorable(vault.chain()).await?;
         found.check_keys(vault.chain()).await?;
-        let problem = found.problem.clone().or_else(|| lacks_end(&vault, &found, newest?));
+        let problem = problem(&vault, &found, newest);
         if self.store_number == 0 && (problem.is_some() || !vault.chain().gaps().is_empty()) {
             // The loss may leave a hole in the window.
             if problem.is_some() {
@@ -238,8 +238,7 @@ impl<'a> Monitor<'a> {
     ) -> Result<Verdict, CheckError> {
         let vault = self.context.vault.current().await?;
         let found = self.restorable(vault.chain()).await?;
-        let problem = found.problem.clone().or_else(|| lacks_end(&vault, &found, newest?));
-        Ok(problem.map_or(Verdict::Unknown, Verdict::Problem))
+        Ok(problem(&vault, &found, newest).map_or(Verdict::Unknown, Verdict::Problem))
     }
 
     /// Lists what a restore of the newest state lists.
@@ -301,8 +300,12 @@ fn is_only_of_older_snapshots(chain: &Chain, name: &str) -> bool {
     id.and_then(|id| chain.state().objects().get(&id)).is_some_and(|one| !one.is_needed_by(newest))
 }
 
-/// No listing shows that the last objects of the log are missing.
-fn lacks_end(vault: &Vault, found: &Restorable, (own, wanted): (u64, i64)) -> Option<String> {
+/// What keeps the newest state from being restored. No listing shows that the last objects of the
+/// log are missing, so `newest` tells the epoch and the revision that it should reach.
+fn problem(vault: &Vault, found: &Restorable, newest: Option<(u64, i64)>) -> Option<String> {
+    let (None, Some((own, wanted))) = (&found.problem, newest) else {
+        return found.problem.clone();
+    };
     let (span, epoch) = (found.newest.as_ref()?, vault.head().log_epochs().last()?);
     let is_current = epoch.epoch == own && epoch.timeline_id == span.base.timeline_id;
     let reached = span.route.through;

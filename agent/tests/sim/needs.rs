@@ -109,11 +109,9 @@ impl Schedule {
         let lacks = |store| {
             move |fault: Fault| fault.stops() == Some(node) || fault.outage(store, node).is_some()
         };
-        // Only an agent that was there before the KMS failed has the keys. After a restart of etcd,
-        // it also needs that of the last writer.
-        let has_restarted = self.has_had_fault(now, |fault| fault.stops_member(node));
+        // Only an agent that was there before the KMS failed has the keys.
         let has_keys = self.is_quiet(now, window, |fault| fault == Fault::KmsDown)
-            || !self.has_had_fault(now, lacks(VAULT)) && (self.nodes == 1 || !has_restarted);
+            || !self.has_had_fault(now, lacks(VAULT)) && (self.nodes == 1 || !self.has_new_key());
         // Without the vault, only the writer of the log goes on, and only from its own spool.
         let may_change_writer = |fault| match fault {
             Fault::Crash(_) | Fault::Stop(_) => self.nodes > 1,
@@ -122,6 +120,16 @@ impl Schedule {
         let has_epoch = self.is_quiet(now, window, lacks(VAULT))
             || self.is_quiet(now, NEXT_BACKUP, may_change_writer);
         has_keys && has_epoch && self.is_quiet(now, window, lacks(store))
+    }
+
+    /// Whether the KMS fails so soon after a start or another fault that the other agents may not
+    /// have opened a new data key. They look once a minute.
+    fn has_new_key(&self) -> bool {
+        let (outages, others): (Vec<Step>, _) =
+            self.steps.iter().partition(|step| step.0 == Fault::KmsDown);
+        let mut changes = others.iter().flat_map(|&Step(_, at, lasts)| [at, at + lasts]).chain([0]);
+        let is_before_outage = |at| outages.iter().any(|step| (at..at + 150).contains(&step.1));
+        changes.any(is_before_outage)
     }
 
     /// No standby copies the log for a writer that cannot reach the replica. And an agent that has

@@ -25,6 +25,8 @@ pub(super) enum Outage {
     Hangs,
     /// It loses some requests and answers, and carries out some writes late.
     Flaky,
+    /// It denies every write.
+    ReadOnly,
 }
 
 /// A number is that of a node, unless it says otherwise. `None` means all nodes.
@@ -133,7 +135,7 @@ impl Fault {
         let (node, store) = (dice.index(nodes), dice.index(stores));
         let some = dice.pick(&[None, Some(node)]);
         let (age, place) = (dice.pick(&[20, 200, 900]), dice.pick(&[0, 0, 1, 2, 7]));
-        let outage = dice.pick(&[Outage::Refuses, Outage::Hangs, Outage::Flaky]);
+        let outage = dice.pick(&[Outage::Refuses, Outage::Hangs, Outage::Flaky, Outage::ReadOnly]);
         let object = dice.pick(&[
             Object::Commit,
             Object::Snapshot,
@@ -170,7 +172,8 @@ impl Schedule {
     pub(super) fn draw(seed: u64) -> Schedule {
         let dice = &mut Dice::new(seed);
         let (nodes, has_replica) = (1 + dice.index(3), dice.pick(&[false, true]));
-        let away = Fault::StoreDown(VAULT, None, dice.pick(&[Outage::Refuses, Outage::Hangs]));
+        let away = dice.pick(&[Outage::Refuses, Outage::Hangs, Outage::ReadOnly]);
+        let away = Fault::StoreDown(VAULT, None, away);
         let outage = dice.pick(&[None, None, None, Some(Fault::KmsDown), Some(away)]);
         let outage = outage.map(|fault| Step(fault, 300 + dice.below(600), CALM - STORM.end));
         let mut steps = Vec::from_iter(outage);

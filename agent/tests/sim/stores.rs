@@ -3,20 +3,23 @@
 use super::Trace;
 use super::schedule::Outage;
 use async_trait::async_trait;
+use futures::StreamExt;
 use futures::stream::BoxStream;
 use holdfast_vault::store::faults::{FlakyNetwork, FlakyNetworkOptions, turns};
 use object_store::path::Path;
 use object_store::{
-    CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
-    PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+    CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta,
+    ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// One process's connection to a store.
 #[derive(Debug)]
 pub(super) struct Line {
     store: Arc<dyn ObjectStore>,
     network: FlakyNetwork,
+    is_read_only: AtomicBool,
     delay_ms: u64,
     trace: Trace,
 }
@@ -29,15 +32,17 @@ impl Line {
         seed: u64,
     ) -> Line {
         let network = FlakyNetwork::new(store.clone(), FlakyNetworkOptions::RELIABLE, seed);
-        Line { store: store.clone(), network, delay_ms, trace: trace.clone() }
+        let is_read_only = AtomicBool::new(false);
+        Line { store: store.clone(), network, is_read_only, delay_ms, trace: trace.clone() }
     }
 
     pub(super) fn set(&self, outage: Option<Outage>) {
         let sound =
             FlakyNetworkOptions { delay_ms: self.delay_ms, ..FlakyNetworkOptions::RELIABLE };
         let down = FlakyNetworkOptions { lose_request: 1000, lose_answer: 1000, ..sound };
+        self.is_read_only.store(outage == Some(Outage::ReadOnly), Ordering::Relaxed);
         self.network.set(match outage {
-            None => sound,
+            None | Some(Outage::ReadOnly) => sound,
             Some(Outage::Refuses) => down,
             Some(Outage::Hangs) => FlakyNetworkOptions { delay_ms: 60_000, ..down },
             Some(Outage::Flaky) => {
@@ -55,6 +60,16 @@ impl Line {
         self.trace.add(request);
         &self.network
     }
+
+    fn writing(&self, request: impl std::hash::Hash) -> Result<&dyn ObjectStore> {
+        if self.is_read_only.load(Ordering::Relaxed) {
+            return Err(Error::PermissionDenied {
+                path: String::new(),
+                source: "read-only".into(),
+            });
+        }
+        Ok(self.to(request))
+    }
 }
 
 impl std::fmt::Display for Line {
@@ -66,7 +81,7 @@ impl std::fmt::Display for Line {
 #[async_trait]
 impl ObjectStore for Line {
     async fn put_opts(&self, to: &Path, bytes: PutPayload, how: PutOptions) -> Result<PutResult> {
-        self.to(("put", to)).put_opts(to, bytes, how).await
+        self.writing(("put", to))?.put_opts(to, bytes, how).await
     }
 
     async fn put_multipart_opts(
@@ -74,7 +89,7 @@ impl ObjectStore for Line {
         to: &Path,
         how: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        self.to(("upload", to)).put_multipart_opts(to, how).await
+        self.writing(("upload", to))?.put_multipart_opts(to, how).await
     }
 
     async fn get_opts(&self, from: &Path, how: GetOptions) -> Result<GetResult> {
@@ -85,7 +100,10 @@ impl ObjectStore for Line {
         &self,
         names: BoxStream<'static, Result<Path>>,
     ) -> BoxStream<'static, Result<Path>> {
-        self.to("delete").delete_stream(names)
+        match self.writing("delete") {
+            Ok(store) => store.delete_stream(names),
+            Err(error) => futures::stream::iter([Err(error)]).boxed(),
+        }
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
@@ -97,6 +115,6 @@ impl ObjectStore for Line {
     }
 
     async fn copy_opts(&self, from: &Path, to: &Path, how: CopyOptions) -> Result<()> {
-        self.to(("copy", to)).copy_opts(from, to, how).await
+        self.writing(("copy", to))?.copy_opts(from, to, how).await
     }
 }

@@ -41,7 +41,7 @@ pub struct Access {
     entropy: Arc<Mutex<Box<dyn Entropy>>>,
     keyring: Arc<RwLock<Keyring>>,
     sealing: Arc<RwLock<Option<IndexKey>>>,
-    spares: Arc<Mutex<Vec<spare::SpareKey>>>,
+    spares: Arc<Mutex<spare::Spares>>,
     providers: Providers,
     recipient: RwLock<Option<Recipient>>,
     /// The key that has opened each sealing key.
@@ -280,10 +280,10 @@ impl Access {
                 return Ok(());
             }
         }
-        let key = self
-            .open_wraps(id)
-            .await
-            .or_else(|error| self.borrowed.sealing_key(&id).ok_or(error))?;
+        let key = self.open_wraps(id).await.or_else(|error| {
+            let spare = self.published_spare(id).filter(|_| error.is_kms());
+            spare.or_else(|| self.borrowed.sealing_key(&id)).ok_or(error)
+        })?;
         let first = self.current_index_key().is_none();
         if first {
             self.add_key(key);

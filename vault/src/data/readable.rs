@@ -9,6 +9,7 @@ mod wraps;
 use crate::chain::access::{Access, AccessError};
 use crate::chain::draft::Draft;
 use crate::chain::{Chain, ChainError};
+use crate::data::agents;
 use crate::data::vault::Vault;
 use crate::format::keys::{KeyName, Keyring, ProviderKind, ServiceError};
 use crate::format::{
@@ -125,27 +126,34 @@ impl Vault {
         Ok(repair)
     }
 
-    /// Does in advance what the next backup or log epoch would need the KMS for: opens the data
-    /// sealing keys that they read, and has spare data keys wrapped.
+    /// Does in advance what the next backup or log epoch would need the KMS for: has spare data
+    /// keys wrapped, and opens the data keys that they read and the spare ones of other agents.
     ///
     /// # Errors
     /// The store or the KMS fails.
     #[crate::boxed]
-    pub async fn prepare_for_kms_outage(&self) -> Result<(), AccessError> {
-        let access = self.access();
+    pub async fn prepare_for_kms_outage(&mut self) -> Result<(), ChainError> {
+        let access = self.access().clone();
         if access.providers().first_name().kind != ProviderKind::Kms {
             return Ok(());
         }
         access.renew_spares().await?;
+        // The records come first: a key that has left them was used, and then the chain names it.
+        let (records, now_ms) = (agents::read(&access).await?, access.clock().now_ms());
+        let records = records.into_iter().flat_map(|record| record.content);
+        let running = records.filter(|record| record.overdue_ms > now_ms && !record.has_stopped);
+        let spares = Vec::from_iter(running.map(|record| record.spare_wraps));
+        self.poll().await?;
         let needed = needed_by_next_backup(self.chain()).into_iter();
         for id in Vec::from_iter(needed.flat_map(|id| SealingKeyId::from_bytes(id))) {
             match access.ensure_key(id).await {
                 Err(AccessError::Store(error)) if error.is_temporary() => return Err(error.into()),
-                Err(error) if error.is_kms() => return Err(error),
+                Err(error) if error.is_kms() => return Err(error.into()),
                 // The next backup stores again what lies under a sealing key that does not open.
                 Ok(()) | Err(_) => {}
             }
         }
+        access.open_spares(&spares).await;
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use crate::report::hooks::{self, Event};
 use crate::vaults::{self, KeyFileDigest, OpenError};
 use holdfast_policies::health::{Check, Observation, Stamp, Subject};
 use holdfast_vault::Vault;
-use holdfast_vault::access::AccessError;
+use holdfast_vault::chain::ChainError;
 use holdfast_vault::format::SealingKeyId;
 use holdfast_vault::keys::{KeyName, ProviderKind};
 use holdfast_vault::readable::KeyRepair;
@@ -28,9 +28,13 @@ impl VaultOwner {
     pub(crate) async fn prepare_for_kms_outages(&self) {
         let mut commits = self.commits();
         loop {
-            if let Some(vault) = self.last_read() {
+            if let Some(mut vault) = self.last_read() {
                 let prepared = vault.prepare_for_kms_outage().await;
-                self.shared.note_kms(prepared.as_ref().is_err_and(AccessError::is_kms));
+                self.adopt(&vault);
+                self.shared
+                    .note_kms(matches!(&prepared, Err(ChainError::Keys(error)) if error.is_kms()));
+                // The agent's record publishes the spare keys.
+                self.shared.changed.notify_one();
                 match prepared {
                     Ok(()) => tracing::debug!("Opened and wrapped data keys in advance."),
                     Err(error) => tracing::debug!(%error, "Cannot prepare for a KMS outage."),

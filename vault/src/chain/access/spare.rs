@@ -1,36 +1,79 @@
 //! Data keys that the KMS has wrapped in advance, so that a process can begin to write while the
-//! KMS is down. They stay in memory until they are used, and so leave nothing in the store.
+//! KMS is down. Each agent publishes the wraps in its record, and the others open them in advance,
+//! so that they can read what it writes during the outage, and take over from it.
 
 use super::wraps::{is_recovery, is_same_key};
 use super::{Access, AccessError};
-use crate::format::keys::{DataKey, SealedWrap, ServiceError, WrapError};
+use crate::format::keys::{self, DataKey, Keyring, SealedWrap, ServiceError, WrapError};
+use crate::format::{SealingKeyId, decode_wrap};
 use crate::proto::{Commit, SealingKey, WrapRef};
+use bytes::Bytes;
 use std::sync::{MutexGuard, PoisonError};
 
-/// Enough for a standby that takes over: the log, its snapshots, its node's files, and one retry.
-const SPARES: usize = 4;
+/// For the snapshots, the node's files, and several epochs of the log.
+const SPARES: usize = 8;
+/// A longer wrap is not published, so that the agent's record stays within its limit.
+const PUBLISHED_BYTES: usize = 8 << 10;
 
-/// A data key that has sealed nothing, with its wrap under the first provider.
-pub(super) type SpareKey = (DataKey, SealedWrap);
+#[derive(Default)]
+pub(super) struct Spares {
+    /// Data keys that have sealed nothing, each with its wrap under the first provider.
+    own: Vec<(DataKey, SealedWrap)>,
+    /// Those that agents have published.
+    published: Keyring,
+}
 
 impl Access {
     /// Replaces the spare data keys that are used up, or wrapped under an earlier key of the KMS.
     pub(crate) async fn renew_spares(&self) -> Result<(), AccessError> {
         let first = self.providers.first_key().await;
         let first = first.map_err(|source| AccessError::Service { source })?;
-        self.spares().retain(|(_, wrap)| first.has_made(&wrap.reference));
-        while self.spares().len() < SPARES {
+        self.spares().own.retain(|(_, wrap)| first.has_made(&wrap.reference));
+        while self.spares().own.len() < SPARES {
             let key = DataKey::random(&mut **self.entropy());
             let wrap = self.wrap_with(&self.providers, key.sealing_key()).await?;
-            self.spares().push((key, wrap));
+            self.spares().own.push((key, wrap));
         }
         Ok(())
     }
 
     /// A spare data key, wrapped under a key that `head` needs. Any other may have been destroyed.
-    pub(crate) fn take_spare(&self, head: &Commit) -> Option<SpareKey> {
+    pub(crate) fn take_spare(&self, head: &Commit) -> Option<(DataKey, SealedWrap)> {
         self.spares()
+            .own
             .pop_if(|(_, wrap)| head.sealing_keys.iter().any(|key| needs(key, &wrap.reference)))
+    }
+
+    /// The wraps of this process's spare data keys, for its agent's record.
+    pub fn spare_wraps(&self) -> Vec<Bytes> {
+        let spares = self.spares();
+        let wraps = spares.own.iter().map(|(_, wrap)| Bytes::copy_from_slice(&wrap.bytes));
+        wraps.filter(|wrap| wrap.len() <= PUBLISHED_BYTES).collect()
+    }
+
+    /// Opens the spare data keys of these records, and forgets those that they no longer have.
+    /// A wrap that the KMS does not open is tried again by the next call.
+    pub(crate) async fn open_spares(&self, records: &[Vec<Bytes>]) {
+        let (mut known, mut published) = (self.spares().published.clone(), Keyring::new());
+        self.spares().own.iter().for_each(|(key, _)| known.insert(key.sealing_key().clone()));
+        let wraps = records.iter().flat_map(|wraps| wraps.iter().take(SPARES));
+        for wrap in Vec::from_iter(wraps.flat_map(|bytes| decode_wrap(bytes))) {
+            let Ok(id) = SealingKeyId::from_bytes(&wrap.sealing_key_id) else { continue };
+            if let Some(key) = known.sealing_key(&id) {
+                published.insert(key);
+            } else if let Ok(opened) =
+                self.providers.open(&wrap, id, self.owner(), self.unsealed).await
+                && opened.by_first
+            {
+                published.insert(opened.sealing_key);
+            }
+        }
+        self.spares().published = published;
+    }
+
+    /// The data key with this id, if an agent had published it as a spare one.
+    pub(super) fn published_spare(&self, id: SealingKeyId) -> Option<keys::SealingKey> {
+        self.spares().published.data(&id).map(|key| key.sealing_key().clone())
     }
 
     /// Whether `error` only means that the KMS is away. One that is well, but refuses to open a
@@ -44,7 +87,7 @@ impl Access {
         error.is_kms() && !(has_refused && self.providers.first_key().await.is_ok())
     }
 
-    fn spares(&self) -> MutexGuard<'_, Vec<SpareKey>> {
+    fn spares(&self) -> MutexGuard<'_, Spares> {
         self.spares.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
