@@ -712,6 +712,34 @@ async fn a_hole_between_packs_ends_an_interval() {
 }
 
 #[tokio::test]
+async fn a_check_finds_an_object_of_another_writer_wherever_the_packs_end() {
+    for forked in 2..=5 {
+        let mut scene = Scene::new().await;
+        let Scene { vault, etcd, .. } = &mut scene;
+        let mut writer = begin(vault, 5).await.unwrap();
+        for number in 1..=5 {
+            etcd.put_keys(2, 40);
+            if number == 5 {
+                small_snapshot(vault, etcd).await;
+                etcd.put_keys(2, 40);
+            }
+            if number == forked {
+                let other = holdfast_vault::proto::LogPosition {
+                    sha256: vec![7; 32].into(),
+                    ..writer.last().clone()
+                };
+                writer = vault.resume_epoch(other).await.unwrap();
+            }
+            append(vault, &mut writer, etcd, etcd.revision).await.unwrap();
+        }
+        assert_eq!(vault.pack(&packing()).await.unwrap().objects, 4);
+        let findings = vault.check(&check_all()).await.unwrap().findings;
+        let name = vault.access().names().log(writer.last().epoch, forked);
+        assert_eq!(Vec::from_iter(findings.into_iter().map(|found| found.object)), [name]);
+    }
+}
+
+#[tokio::test]
 async fn what_a_paused_writer_stores_late_does_not_hide_the_times_of_its_successor() {
     let mut scene = Scene::new().await;
     let Scene { vault, etcd, .. } = &mut scene;

@@ -399,7 +399,7 @@ impl Log {
     }
 
     /// `None`: the object is lost or damaged.
-    pub(super) async fn summary(
+    pub(crate) async fn summary(
         &self,
         place: Place,
     ) -> Result<Option<Arc<LogSummary>>, ChainError> {

@@ -6,6 +6,10 @@ use crate::chain::ChainError;
 use crate::data::log::{Log, Place, Run};
 use crate::format::OpenedLog;
 use futures::StreamExt;
+use futures::future::try_join;
+use std::collections::BTreeSet;
+
+const UNLINKED: &str = "it does not follow the object before it";
 
 impl Checker<'_> {
     pub(super) async fn log(&mut self, log: &Log) -> Result<(), ChainError> {
@@ -21,6 +25,7 @@ impl Checker<'_> {
             }
             if self.level > Level::L0 {
                 self.read_run(log, run, places).await?;
+                self.pack_ends(log, run).await?;
             } else {
                 let names = self.vault.access().names();
                 let listed = places.into_iter().map(|(epoch, number)| names.log(epoch, number));
@@ -58,7 +63,7 @@ impl Checker<'_> {
                     let follows = before
                         .is_none_or(|before| object.message.previous == Some(before.position));
                     previous = Some(object);
-                    (!follows).then(|| "it does not follow the object before it".to_owned())
+                    (!follows).then(|| UNLINKED.to_owned())
                 }
                 Err(ChainError::Damaged { detail, .. }) => Some(detail),
                 Err(ChainError::Store(error)) if error.is_lost_or_unavailable() => error.fault(),
@@ -72,6 +77,23 @@ impl Checker<'_> {
             };
             if let Some(fault) = fault {
                 self.add_log_finding(place, &fault);
+            }
+        }
+        Ok(())
+    }
+
+    /// The objects within a pack follow each other, so only its two ends need a check.
+    async fn pack_ends(&mut self, log: &Log, run: &Run) -> Result<(), ChainError> {
+        let (epoch, all) = (run.epoch(), run.numbers.clone());
+        let packs = log.packs().among(epoch, all.clone()).map(|pack| pack.numbers());
+        let ends = BTreeSet::from_iter(packs.flat_map(|numbers| [numbers.start, numbers.end]));
+        for number in ends.into_iter().filter(|end| (all.start + 1..all.end).contains(end)) {
+            let both = try_join(log.summary((epoch, number - 1)), log.summary((epoch, number)));
+            let both = both.await.or_else(|error| self.without_sealing_keys(error))?;
+            if let (Some(before), Some(object)) = both
+                && object.message.previous.as_ref() != Some(&before.position)
+            {
+                self.add_log_finding((epoch, number), UNLINKED);
             }
         }
         Ok(())
