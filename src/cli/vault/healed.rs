@@ -20,7 +20,7 @@ pub(super) async fn print(source: &Vault, healed: &VaultPlace, named: &[String])
         outln!("NOT HEALED in {}: {reason}", healed.address);
     }
     if !remaining.is_empty() {
-        outln!("Heal it from another copy, or take a new backup; `holdfast vault check` says more");
+        outln!("Try another copy, or take a new backup; `holdfast vault check` says more");
     }
     remaining.iter().map(|reason| Caveat::new(Kind::DamageRemains, reason)).collect()
 }

@@ -27,7 +27,7 @@ const PARTS_AT_ONCE: usize = 12;
 
 /// Why a snapshot stays broken although its body is back.
 pub(crate) const GIVEN_UP: &str = "it was lost together with a commit, so its snapshot cannot be \
-    repaired. Restore a later one; retention removes this one";
+    repaired. Restore a later one; retention removes this one unless it is pinned";
 
 /// The objects that snapshots consist of.
 pub const KINDS: [ObjectKind; 3] = [ObjectKind::Segment, ObjectKind::Body, ObjectKind::Spill];
