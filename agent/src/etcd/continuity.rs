@@ -10,6 +10,8 @@ use holdfast_core::record::KeyValue;
 use holdfast_policies::history::{self, MARKS, Relation, Sample};
 use holdfast_restore::recover::{contents::version, versions};
 use holdfast_vault::Vault;
+use holdfast_vault::access::AccessError;
+use holdfast_vault::chain::ChainError;
 use holdfast_vault::format::Record;
 use holdfast_vault::log::{Log, LogEnd, LogSummary, record_digest};
 use holdfast_vault::snapshot::SnapshotError;
@@ -61,7 +63,19 @@ impl HistoryEnd {
         log: &Log,
     ) -> Result<(HistoryEnd, Option<Arc<LogSummary>>), SnapshotError> {
         let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
-        let logged = log.end(&latest.timeline_id, MARKS.into()).await?;
+        let logged = match log.end(&latest.timeline_id, MARKS.into()).await {
+            // Only the recovery key opens what was written without the KMS and a spare key.
+            Err(ChainError::Keys(error @ AccessError::Locked { .. }))
+                if !error.is_kms()
+                    && log
+                        .newest()
+                        .await?
+                        .is_some_and(|last| last.through() <= latest.revision) =>
+            {
+                None
+            }
+            logged => logged?,
+        };
         let (mut end, last) = HistoryEnd::after(vault, logged).await?;
         if end.revision < latest.revision {
             end.snapshot = Some(Box::new(HistoryEnd::after(vault, None).await?.0));

@@ -266,7 +266,7 @@ impl StatusWriter {
         StatusWriter { pending, task }
     }
 
-    /// Writes the current status if it has changed; `in_job`: only if it has other problems.
+    /// Writes the current status if it has changed; `in_job`: only for other problems or spare keys.
     pub(crate) fn update(&self, new: Pending, in_job: bool) {
         self.pending.send_if_modified(|known| {
             // A refused agent only corrects what this process has written: on the clone of a
@@ -276,6 +276,8 @@ impl StatusWriter {
             }
             let is_due = known.as_ref().map(Pending::findings).unwrap_or_default()
                 != new.findings()
+                || known.as_ref().map_or(&[][..], |known| &known.status.spare_wraps)
+                    != new.status.spare_wraps
                 || known.as_ref().is_some_and(|known| known.is_suspended)
                 || known.as_ref().is_some_and(|known| known.has_other_care(&new))
                 || !in_job

@@ -20,19 +20,13 @@ pub struct WriterKeys {
 }
 
 impl WriterKeys {
-    /// Creates a data key and stores its wraps. While the KMS is down, it takes a spare one.
+    /// Creates a data key and stores its wraps.
     pub async fn create(chain: &Chain) -> Result<WriterKeys, AccessError> {
         let access = chain.access();
         // The age counts from before the upload of the wraps: the store's response may take longer
         // than orphans are kept.
         let made_boot_ms = access.clock().boot_ms();
-        let mut data = DataKey::random(&mut **access.entropy());
-        let mut wrapped = access.wrap_with(access.providers(), data.sealing_key()).await;
-        if wrapped.as_ref().is_err_and(AccessError::is_kms)
-            && let Some((spare, wrap)) = access.take_spare(chain.head())
-        {
-            (data, wrapped) = (spare, Ok(wrap));
-        }
+        let (data, wrapped) = access.new_data_key(chain.head()).await;
         let sealing_key = access.store_wrapped_key(data.sealing_key(), wrapped).await?;
         access.add_key(data.sealing_key().clone());
         Ok(WriterKeys { data, sealing_key, made_boot_ms, committed: AtomicBool::new(false) })

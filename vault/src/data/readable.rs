@@ -27,6 +27,8 @@ use wraps::{Added, Depth, Lack};
 const FULL_CHECK_EVERY_MS: i64 = 86_400_000;
 /// Sealing keys whose wraps are read at the same time.
 const WINDOW: usize = 16;
+/// The agents whose spare keys are opened, the last to write first.
+const MOST_AGENTS: usize = 16;
 
 /// What [`Vault::ensure_readable`] has written.
 #[derive(Debug, Default)]
@@ -137,12 +139,11 @@ impl Vault {
         if access.providers().first_name().kind != ProviderKind::Kms {
             return Ok(());
         }
-        access.renew_spares().await?;
+        access.renew_spares(self.head()).await?;
         // The records come first: a key that has left them was used, and then the chain names it.
-        let (records, now_ms) = (agents::read(&access).await?, access.clock().now_ms());
-        let records = records.into_iter().flat_map(|record| record.content);
-        let running = records.filter(|record| record.overdue_ms > now_ms && !record.has_stopped);
-        let spares = Vec::from_iter(running.map(|record| record.spare_wraps));
+        let records = agents::read(&access).await?.into_iter().flat_map(|record| record.content);
+        let spares = records.map(|record| record.spare_wraps).filter(|wraps| !wraps.is_empty());
+        let spares = Vec::from_iter(spares.take(MOST_AGENTS));
         self.poll().await?;
         let needed = needed_by_next_backup(self.chain()).into_iter();
         for id in Vec::from_iter(needed.flat_map(|id| SealingKeyId::from_bytes(id))) {

@@ -4,9 +4,11 @@
 
 use super::wraps::{is_recovery, is_same_key};
 use super::{Access, AccessError};
-use crate::format::keys::{self, DataKey, Keyring, SealedWrap, ServiceError, WrapError};
+use crate::format::keys::{
+    DataKey, Keyring, ProviderKind, SealedWrap, SealingKey, ServiceError, WrapError,
+};
 use crate::format::{SealingKeyId, decode_wrap};
-use crate::proto::{Commit, SealingKey, WrapRef};
+use crate::proto::{Commit, WrapRef};
 use bytes::Bytes;
 use std::sync::{MutexGuard, PoisonError};
 
@@ -15,21 +17,28 @@ const SPARES: usize = 8;
 /// A longer wrap is not published, so that the agent's record stays within its limit.
 const PUBLISHED_BYTES: usize = 8 << 10;
 
+/// A data key that has sealed nothing, with its wrap under the first provider.
+type Spare = (DataKey, SealedWrap);
+
 #[derive(Default)]
 pub(super) struct Spares {
-    /// Data keys that have sealed nothing, each with its wrap under the first provider.
-    own: Vec<(DataKey, SealedWrap)>,
+    own: Vec<Spare>,
     /// Those that agents have published.
     published: Keyring,
 }
 
 impl Access {
-    /// Replaces the spare data keys that are used up, or wrapped under an earlier key of the KMS.
-    pub(crate) async fn renew_spares(&self) -> Result<(), AccessError> {
+    /// Fills up the spare data keys under the present key of the KMS. Those under an earlier key
+    /// stay while `head` needs that, since the new ones are of no use in an outage until then.
+    pub(crate) async fn renew_spares(&self, head: &Commit) -> Result<(), AccessError> {
         let first = self.providers.first_key().await;
         let first = first.map_err(|source| AccessError::Service { source })?;
-        self.spares().own.retain(|(_, wrap)| first.has_made(&wrap.reference));
-        while self.spares().own.len() < SPARES {
+        let is_current = |(_, wrap): &Spare| first.has_made(&wrap.reference);
+        let mut earlier = 0..SPARES;
+        self.spares().own.retain(|spare| {
+            is_current(spare) || needs(head, &spare.1.reference) && earlier.next().is_some()
+        });
+        while self.spares().own.iter().filter(|spare| is_current(spare)).count() < SPARES {
             let key = DataKey::random(&mut **self.entropy());
             let wrap = self.wrap_with(&self.providers, key.sealing_key()).await?;
             self.spares().own.push((key, wrap));
@@ -37,11 +46,32 @@ impl Access {
         Ok(())
     }
 
-    /// A spare data key, wrapped under a key that `head` needs. Any other may have been destroyed.
-    pub(crate) fn take_spare(&self, head: &Commit) -> Option<(DataKey, SealedWrap)> {
-        self.spares()
-            .own
-            .pop_if(|(_, wrap)| head.sealing_keys.iter().any(|key| needs(key, &wrap.reference)))
+    /// A data key that has sealed nothing, and its wrap under the first provider. The oldest spare
+    /// one comes first, because the other agents have it open.
+    pub(crate) async fn new_data_key(
+        &self,
+        head: &Commit,
+    ) -> (DataKey, Result<SealedWrap, AccessError>) {
+        let has_spares = !self.spares().own.is_empty();
+        if has_spares
+            && let Ok(first) = self.providers.first_key().await
+            && let Some(spare) = self.take_spare(|wrap| first.has_made(wrap))
+        {
+            return (spare.0, Ok(spare.1));
+        }
+        let key = DataKey::random(&mut **self.entropy());
+        let wrapped = self.wrap_with(&self.providers, key.sealing_key()).await;
+        // A key of the KMS that the vault does not need may have been destroyed.
+        if wrapped.as_ref().is_err_and(AccessError::is_kms)
+            && let Some(spare) = self.take_spare(|wrap| needs(head, wrap))
+        {
+            return (spare.0, Ok(spare.1));
+        }
+        (key, wrapped)
+    }
+
+    fn take_spare(&self, is_usable: impl Fn(&WrapRef) -> bool) -> Option<Spare> {
+        self.spares().own.extract_if(.., |(_, wrap)| is_usable(&wrap.reference)).next()
     }
 
     /// The wraps of this process's spare data keys, for its agent's record.
@@ -56,14 +86,16 @@ impl Access {
     pub(crate) async fn open_spares(&self, records: &[Vec<Bytes>]) {
         let (mut known, mut published) = (self.spares().published.clone(), Keyring::new());
         self.spares().own.iter().for_each(|(key, _)| known.insert(key.sealing_key().clone()));
-        let wraps = records.iter().flat_map(|wraps| wraps.iter().take(SPARES));
-        for wrap in Vec::from_iter(wraps.flat_map(|bytes| decode_wrap(bytes))) {
+        let wraps = records.iter().flat_map(|wraps| wraps.iter().take(2 * SPARES));
+        let wraps = wraps.flat_map(|bytes| decode_wrap(bytes));
+        for wrap in
+            Vec::from_iter(wraps.filter(|it| it.provider_kind == ProviderKind::Kms.as_str()))
+        {
             let Ok(id) = SealingKeyId::from_bytes(&wrap.sealing_key_id) else { continue };
             if let Some(key) = known.sealing_key(&id) {
                 published.insert(key);
             } else if let Ok(opened) =
                 self.providers.open(&wrap, id, self.owner(), self.unsealed).await
-                && opened.by_first
             {
                 published.insert(opened.sealing_key);
             }
@@ -72,7 +104,7 @@ impl Access {
     }
 
     /// The data key with this id, if an agent had published it as a spare one.
-    pub(super) fn published_spare(&self, id: SealingKeyId) -> Option<keys::SealingKey> {
+    pub(super) fn published_spare(&self, id: SealingKeyId) -> Option<SealingKey> {
         self.spares().published.data(&id).map(|key| key.sealing_key().clone())
     }
 
@@ -92,16 +124,18 @@ impl Access {
     }
 }
 
-/// Whether `sealing_key` is in use, and is wrapped only under the key of `own` and a recovery key.
-fn needs(key: &SealingKey, own: &WrapRef) -> bool {
-    let mut wraps = key.wraps.iter().filter(|wrap| !is_recovery(wrap, None)).peekable();
-    wraps.peek().is_some() && wraps.all(|wrap| is_same_key(wrap, own))
+/// Whether a sealing key in use is wrapped only under the key of `own` and a recovery key.
+fn needs(head: &Commit, own: &WrapRef) -> bool {
+    head.sealing_keys.iter().any(|key| {
+        let mut wraps = key.wraps.iter().filter(|wrap| !is_recovery(wrap, None)).peekable();
+        wraps.peek().is_some() && wraps.all(|wrap| is_same_key(wrap, own))
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::keys::ProviderKind;
+    use crate::proto::SealingKey;
 
     #[test]
     fn a_key_is_not_needed_once_a_rotation_has_added_another() {
@@ -122,7 +156,8 @@ mod tests {
         ] {
             let sealing_key =
                 SealingKey { wraps: wraps.into_iter().cloned().collect(), ..SealingKey::default() };
-            assert_eq!(needs(&sealing_key, &old), is_needed, "{sealing_key:?}");
+            let head = Commit { sealing_keys: vec![sealing_key], ..Commit::default() };
+            assert_eq!(needs(&head, &old), is_needed, "{:?}", head.sealing_keys);
         }
     }
 }
