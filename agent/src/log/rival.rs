@@ -135,8 +135,8 @@ pub(super) async fn evidence(
     proof: Proof,
 ) -> Result<Option<String>, ChainError> {
     // No writer can be heard while the store is away.
-    let failed_at = context.shared.lock().store_failed_at;
-    let audible = failed_at.map_or(Duration::MAX, |at| at.elapsed());
+    let away_at = context.shared.lock().store_away_at;
+    let audible = away_at.map_or(Duration::MAX, |at| at.elapsed());
     watch(vault, proof, |silence| idle_time(&context.config, silence.min(audible))).await
 }
 

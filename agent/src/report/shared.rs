@@ -87,8 +87,8 @@ pub struct CurrentState {
     pub(crate) notices: Vec<JoinHandle<()>>,
     /// The time up to which each store has every acknowledged write, by its address.
     pub(crate) recovery_points_ms: BTreeMap<String, i64>,
-    /// When the vault's store last failed a request of this process.
-    pub(crate) store_failed_at: Option<Instant>,
+    /// The last time at which the vault's store may have been away, since it failed this process.
+    pub(crate) store_away_at: Option<Instant>,
     /// Whether this process has compared the vault with its policy.
     pub(crate) has_checked_promise: bool,
     /// What other agents have told the hooks, and this one does not repeat: agent, receiver, kind.
@@ -204,9 +204,11 @@ impl Shared {
 
     /// Records whether the store has failed the last request of a duty.
     pub(crate) fn note_store(&self, duty: &str, has_failed: bool) {
-        if has_failed {
-            self.lock().store_failed_at = Some(Instant::now());
+        let mut current = self.lock();
+        if has_failed || !current.state.problems.causes(Kind::StoreUnreachable, duty).is_empty() {
+            current.store_away_at = Some(Instant::now());
         }
+        drop(current);
         self.set_problem(Kind::StoreUnreachable, duty, has_failed.then(String::new));
     }
 
