@@ -53,6 +53,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::sync::watch::Sender;
 use tokio::time::Instant;
 
 /// Why the log cannot be taken over.
@@ -83,6 +84,8 @@ enum LogError {
     Wait(crate::admission::Wait),
     #[error("its member differs from the majority, and no other member answers")]
     Outvoted,
+    #[error("the vault has not taken the last objects of this agent")]
+    Upload,
 }
 
 /// What the parts of the log share.
@@ -100,6 +103,8 @@ struct Log<'a> {
     pace: RefCell<pacing::Pace>,
     /// An epoch whose writer has just been watched, and has added nothing.
     silent_epoch: Cell<u64>,
+    /// An epoch that another process has continued in the vault, under this agent's numbers.
+    forked_epoch: Sender<u64>,
     /// Whether a backup was requested for what the last comparison of the members has found.
     has_asked_for_vote: Cell<bool>,
     /// The epoch that this agent writes, if the vault packs its log.
@@ -138,6 +143,7 @@ async fn write(
         renewals: RefCell::default(),
         pace: RefCell::new(pacing::Pace::new(Instant::now().into_std())),
         silent_epoch: Cell::default(),
+        forked_epoch: Sender::default(),
         has_asked_for_vote: Cell::default(),
         bundled_epoch: RefCell::default(),
         spool: Arc::new(spool),
@@ -156,10 +162,9 @@ async fn write(
                 shutdown.unless(resume::replicas(context, cluster, &spool)).await
             && let Some(first) = replicas.first()
         {
-            match log_with(first.vault.access(), spool).resume(&replicas).await {
-                Ok(()) if context.vault.last_read().is_some() => continue,
-                Ok(()) => {}
-                Err(error) => tracing::warn!(%error, "The log cannot go on in the replicas."),
+            let log = log_with(first.vault.access(), spool);
+            if log.resume(&replicas, log.until_vault_opens()).await {
+                continue;
             }
         }
         shutdown.unless(attempts.failed(error)).await;
@@ -207,7 +212,8 @@ pub async fn upload_spool(state_directory: &Path, vault: &Vault) -> std::io::Res
     for place in BTreeSet::from_iter(spooled(state_directory, access.cluster())) {
         let Some(bytes) = spool.read(place) else { continue };
         match store_verified(access.store(), &access.names().log(place.0, place.1), &bytes).await {
-            Ok(()) | Err(StoreError::AlreadyExists { .. }) => spool.remove(place),
+            Ok(()) => spool.remove(place),
+            Err(StoreError::AlreadyExists { .. }) => spool.remove_epoch(place.0),
             Err(error) => return Err(std::io::Error::other(error)),
         }
     }
@@ -222,10 +228,9 @@ async fn open(
     context: &Context,
     config: RevisionLogConfig,
 ) -> Result<(Arc<Access>, LogSpool), String> {
-    let mut vault = context.vault.current().await.map_err(|error| error.to_string())?;
+    let vault = context.vault.current().await.map_err(|error| error.to_string())?;
     let spool = open_spool(context, config, vault.access().cluster())?;
     spool.drop_foreign(vault.head().log_epochs(), &context.config.host);
-    resume::check_writable(context, &mut vault, &spool).await.map_err(|error| error.to_string())?;
     Ok((vault.access().clone(), spool))
 }
 
@@ -275,16 +280,19 @@ impl Log<'_> {
             // If the store was away for all agents, the last writer has gone on in its spool, and
             // gets time to come first. It notices that the store is back after its pause between
             // two attempts or, if it has restarted, when it next looks for the vault.
-            patience = match ended {
-                Err(LogError::Open(_) | LogError::Chain(_)) => {
-                    let timings = &self.context.config.timings;
-                    let pause = (attempts.lasted() / 10).min(timings.outage_after);
-                    Duration::from_secs(2) + pause.max(timings.chain_poll / 3)
-                }
-                _ => Duration::ZERO,
+            let timings = &self.context.config.timings;
+            let has_vault_failed =
+                matches!(ended, Err(LogError::Open(_) | LogError::Chain(_) | LogError::Upload));
+            let pause = (attempts.lasted() / 10).min(timings.outage_after);
+            patience = match has_vault_failed {
+                true => Duration::from_secs(2) + pause.max(timings.chain_poll / 3),
+                false => Duration::ZERO,
             };
             if let Err(error) = ended {
                 self.shutdown.unless(attempts.failed(error)).await;
+            }
+            if has_vault_failed && attempts.lasted() > timings.handover_after {
+                self.resume_beside_vault().await;
             }
         }
     }
@@ -301,7 +309,11 @@ impl Log<'_> {
             let _ = tokio::time::timeout(self.context.config.timings.chain_poll, commits.changed())
                 .await;
         }
-        self.spool.emptied().await;
+        let mut is_store_away = self.link.is_store_away.subscribe();
+        tokio::select! {
+            () = self.spool.emptied() => {}
+            _ = is_store_away.wait_for(|is_away| *is_away) => return Err(LogError::Upload),
+        }
         tokio::time::sleep(patience).await;
         let client = {
             // The lease's connections run on the shared runtime, so they never wait for this

@@ -1,22 +1,21 @@
-//! Goes on with the log in the replicas after a restart, while the vault takes no writes.
+//! Goes on with the log in the replicas while the vault does not open, or takes no commit.
 //!
 //! A new epoch needs a commit in the vault. So the agent resumes its own, as if it had not stopped,
 //! and begins a new one when the vault is back. Two witnesses must agree that no other process has
 //! added to that epoch: the spool has the last object that this agent has sealed, and the replica
-//! has neither a later object nor a later epoch.
+//! has neither a later object nor a later epoch. A vault that can be read is a third one.
 
 use super::election::Lease;
 use super::recorder::Recorder;
 use super::spool::LogSpool;
-use super::{Log, LogError, Place, Role};
+use super::{Log, Place, Role};
 use crate::context::Context;
 use crate::etcd::continuity::HistoryEnd;
 use crate::etcd::survey::connect;
 use crate::report::problems::Kind;
 use crate::vaults::{self, REPLICA_TIMEOUT};
-use futures::future::join_all;
+use futures::future::{LocalBoxFuture, join_all};
 use holdfast_vault::Vault;
-use holdfast_vault::chain::ChainError;
 use holdfast_vault::format::ClusterId;
 use holdfast_vault::log::{self, store_verified};
 use std::error::Error;
@@ -24,29 +23,14 @@ use std::time::Duration;
 
 /// How long a stop waits for the replicas to get the last object.
 const LAST_COPY_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a vault that may be away gets to show a later log object.
+const WITNESS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A replica that has this agent's epoch up to the last object that was sealed.
 pub(super) struct Replica<'a> {
     /// The replica's address as the configuration has it.
     address: &'a str,
     pub(super) vault: Vault,
-}
-
-/// Fails while the log is better off in the replicas: the vault's newest epoch is the one in the
-/// spool, and the vault has taken no write of this process.
-pub(super) async fn check_writable(
-    context: &Context,
-    vault: &mut Vault,
-    spool: &LogSpool,
-) -> Result<(), ChainError> {
-    let is_own = spool.newest().is_some_and(|(epoch, _)| epoch == vault.head().epoch);
-    if is_own
-        && !context.config.vault.replicas.is_empty()
-        && let Err(error @ ChainError::Store(_)) = vault.prepare_to_write().await
-    {
-        return Err(error);
-    }
-    Ok(())
 }
 
 /// The replicas in which the log can go on. They get the objects in the spool first.
@@ -103,10 +87,51 @@ async fn catch_up(
 }
 
 impl Log<'_> {
-    /// Records into the spool and the `replicas` until the vault is back, another agent has taken
-    /// over, or this one ends. `self.access` is that of the first replica.
+    /// Records into the spool and the `replicas` until the vault `is_back`, another agent has taken
+    /// over, or this one ends. `true`: the vault is back.
+    pub(super) async fn resume(
+        &self,
+        replicas: &[Replica<'_>],
+        is_back: impl Future<Output = ()>,
+    ) -> bool {
+        let ended = Box::pin(self.record(replicas, Box::pin(is_back))).await;
+        ended
+            .inspect_err(|error| tracing::warn!(%error, "The log cannot go on in the replicas."))
+            .is_ok_and(|is_back| is_back)
+    }
+
+    /// Resumes the log while the open vault takes no writes, if there is a replica for that.
     #[holdfast_vault::boxed(?Send)]
-    pub(super) async fn resume(&self, replicas: &[Replica<'_>]) -> Result<(), Box<dyn Error>> {
+    pub(super) async fn resume_beside_vault(&self) {
+        let find = async {
+            let (epoch, last) = self.spool.newest()?;
+            let vault = self.context.vault.last_read()?;
+            if self.context.config.vault.replicas.is_empty() || vault.head().epoch > epoch {
+                return None;
+            }
+            let next = self.access.names().log(epoch, last + 1);
+            let has_next = tokio::time::timeout(WITNESS_TIMEOUT, vault.store().exists(&next)).await;
+            if matches!(has_next, Ok(Ok(true))) || self.link.is_outsider() {
+                return None;
+            }
+            Some(replicas(self.context, self.access.cluster(), &self.spool).await)
+        };
+        let replicas = self.shutdown.unless(find).await.flatten().unwrap_or_default();
+        let mut stored = self.link.stored_place.subscribe();
+        let is_back = async {
+            drop(stored.changed().await);
+            self.spool.emptied().await;
+        };
+        if !replicas.is_empty() {
+            self.resume(&replicas, is_back).await;
+        }
+    }
+
+    async fn record(
+        &self,
+        replicas: &[Replica<'_>],
+        is_back: LocalBoxFuture<'_, ()>,
+    ) -> Result<bool, Box<dyn Error>> {
         let vault = &replicas[0].vault;
         let client = connect(&self.context.config.etcd)?;
         let lease = Lease::new(client, self.access.cluster(), self.shared.clone());
@@ -122,7 +147,7 @@ impl Log<'_> {
             let writer = vault.resume_epoch(last.position.clone()).await?;
             Ok::<_, Box<dyn Error>>((writer, last, end))
         };
-        let Some(prepared) = self.shutdown.unless(prepare).await else { return Ok(()) };
+        let Some(prepared) = self.shutdown.unless(prepare).await else { return Ok(false) };
         let (writer, last, end) = prepared?;
         let mut recorder = Recorder::new(self, writer, &last.message, end);
         let place = (last.position.epoch, last.position.number);
@@ -131,11 +156,12 @@ impl Log<'_> {
         self.context.shared.set_problem(Kind::LogStart, "", None);
         let copies = join_all(replicas.iter().map(|replica| self.copy_after(place, replica)));
         let ended = tokio::select! {
-            ended = recorder.run() => ended.map(drop),
-            () = self.until_vault_is_back() => Ok(()),
-            () = lease.until_taken_over() => Ok(()),
-            () = self.drain_timeout() => Ok(()),
-            _ = copies => Ok(()),
+            ended = recorder.run() => ended.map(|_| false),
+            () = is_back => Ok(true),
+            () = self.until_forked(place.0) => Ok(false),
+            () = lease.until_taken_over() => Ok(false),
+            () = self.drain_timeout() => Ok(false),
+            _ = copies => Ok(false),
         };
         self.set_role(Role::Undecided);
         if recorder.has_news() {
@@ -148,14 +174,10 @@ impl Log<'_> {
         Ok(ended?)
     }
 
-    async fn until_vault_is_back(&self) {
-        // Only an upload ends the problem.
+    pub(super) async fn until_vault_opens(&self) {
+        // Only an upload ends the problem: a vault that opens may still take no writes.
         let mut attempts = self.context.attempts(Kind::LogUpload, "").handed_over();
-        let look = async || {
-            let mut vault = self.context.vault.current().await?;
-            Ok::<_, LogError>(check_writable(self.context, &mut vault, &self.spool).await?)
-        };
-        while let Err(error) = look().await {
+        while let Err(error) = self.context.vault.current().await {
             attempts.note(&error.to_string());
             tokio::time::sleep(self.context.config.timings.chain_poll / 3).await;
         }

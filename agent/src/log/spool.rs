@@ -164,7 +164,7 @@ impl LogSpool {
                     epoch,
                     "Dropping spooled objects of an epoch that the vault has lost."
                 );
-                places.iter().for_each(|place| self.remove(*place));
+                self.remove_epoch(epoch);
             }
         }
     }
@@ -240,6 +240,13 @@ impl LogSpool {
     pub(super) fn remove(&self, place: Place) {
         self.replace_stored(None);
         self.dequeue(place);
+    }
+
+    /// Removes the newest object first, so that a crash leaves none without its predecessors.
+    pub(super) fn remove_epoch(&self, epoch: u64) {
+        let own = (epoch, 0)..=(epoch, u64::MAX);
+        let places = Vec::from_iter(self.queue.borrow().objects.range(own).map(|(at, _)| *at));
+        places.into_iter().rev().for_each(|place| self.remove(place));
     }
 
     fn dequeue(&self, place: Place) {

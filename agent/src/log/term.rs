@@ -59,6 +59,7 @@ impl Log<'_> {
             () = lease.hold(self.link.is_store_away.subscribe()) => Ok(End::Replaced),
             end = self.watch_chain(&own, &keys) => Ok(end),
             ended = recorder.run() => ended,
+            () = self.until_forked(own.epoch) => Ok(End::Over),
             () = self.drain_timeout() => Ok(End::Over),
         };
         self.set_role(Role::Undecided);

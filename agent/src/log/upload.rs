@@ -27,15 +27,19 @@ impl Log<'_> {
                 attempts.succeeded();
             }
             let (place, waiting) = self.spool.oldest().await;
+            if place.0 == *self.forked_epoch.borrow() {
+                self.spool.remove_epoch(place.0);
+                continue;
+            }
             let name = self.access.names().log(place.0, place.1);
             let give_up = |reason: &str| {
                 let text = format!("{name} of the revision log is lost: {reason}");
                 self.report(Incident::until(waiting.end.map_or(0, |end| end.0), text));
                 self.link.is_store_away.send_replace(false);
-                self.spool.remove(place);
             };
             let Some(bytes) = self.spool.read(place) else {
                 give_up("its file in the spool is damaged");
+                self.spool.remove(place);
                 continue;
             };
             let stored =
@@ -68,8 +72,10 @@ impl Log<'_> {
                     self.spool.mark_stored(place);
                     without_pauses(self.bundle(&mut bundler, place, &bytes)).await;
                 }
+                // No later object would follow the one that the store has.
                 Ok(Err(StoreError::AlreadyExists { .. })) => {
                     give_up("the store has another object of this name");
+                    self.forked_epoch.send_replace(place.0);
                 }
                 Ok(Err(error)) => attempts.failed(error).await,
                 Err(_) => {
@@ -78,6 +84,11 @@ impl Log<'_> {
                 }
             }
         }
+    }
+
+    /// Ends when the store has turned out to have another process's objects in this epoch.
+    pub(super) async fn until_forked(&self, epoch: u64) {
+        drop(self.forked_epoch.subscribe().wait_for(|forked| *forked == epoch).await);
     }
 
     /// Stores the bundle that ends with an object. Without it, readers only need more requests.

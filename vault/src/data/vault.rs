@@ -361,7 +361,7 @@ impl Vault {
 
     /// Checks that this version may write to this chain and, at the first write of a process, that
     /// the store refuses to create an object whose name exists.
-    pub async fn prepare_to_write(&mut self) -> Result<(), ChainError> {
+    pub(crate) async fn prepare_to_write(&mut self) -> Result<(), ChainError> {
         self.chain.check_writable()?;
         if self.writer().store_probed {
             return Ok(());
