@@ -198,7 +198,7 @@ appliance: development-binary
 	HOLDFAST_BIN=$(TARGET)/debug/holdfast tests/compose.py
 
 sim:
-	SIM_FIRST=$(or $(SEED),1) SIM_COUNT=$(or $(SCHEDULES),5000) CARGO_PROFILE_DEV_OPT_LEVEL=1 \
+	SIM_FIRST=$(or $(SEED),1) SIM_COUNT=$(or $(SCHEDULES),5000) SIM_THREADS=$$(nproc) CARGO_PROFILE_DEV_OPT_LEVEL=2 \
 		$(CARGO) test --locked --target-dir $(TARGET)/sim -p holdfast-agent --test suite -- --nocapture sim::random
 
 soak:

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `SIM_FIRST`, `SIM_COUNT` | the first seed, and the number of seeds |
 //! | `SIM_WITH` | only seeds count whose schedule has all these words, such as `KmsDown NoSpace` |
+//! | `SIM_THREADS` | the number of seeds that run at once |
 //! | `SIM_SECONDS` | no further seed begins after this time |
 //! | `SIM_SCHEDULE` | one schedule, as a failure prints it |
 //! | `SIM_SHRINK` | 0: a schedule that fails is not shortened |
@@ -122,8 +123,16 @@ fn random_schedules_keep_all_invariants() {
     let (limit, mut ran) = (setting("SIM_SECONDS").unwrap_or(u64::MAX), 0);
     let chosen = (0..count).zip((first..).map(Schedule::draw).filter(has_words));
     let chosen = chosen.take_while(|_| began.elapsed().as_secs() < limit).inspect(|_| ran += 1);
-    let failures = chosen.filter_map(|(_, schedule)| failure(schedule));
-    let failed = failures.inspect(|failure| println!("{failure}")).count();
+    let chosen = Mutex::new(chosen);
+    let count_failures = || {
+        let own = std::iter::from_fn(|| lock(&chosen).next());
+        let failures = own.filter_map(|(_, schedule)| failure(schedule));
+        failures.inspect(|failure| println!("{failure}")).count()
+    };
+    let failed: usize = std::thread::scope(|scope| {
+        let threads = (0..setting("SIM_THREADS").unwrap_or(1)).map(|_| scope.spawn(count_failures));
+        Vec::from_iter(threads).into_iter().map(|thread| thread.join().unwrap()).sum()
+    });
     println!("{ran} seeds from {first} in {:.0?}", began.elapsed());
     assert_eq!(failed, 0);
 }

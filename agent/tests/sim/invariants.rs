@@ -86,14 +86,12 @@ impl World<'_> {
                 fault.outage(VAULT, node) == Some(Outage::Refuses)
                     && (at + RESUMES..at + lasts).contains(&now)
             };
-            let is_flaky = |fault: Fault| fault.outage(VAULT, node) == Some(Outage::Flaky);
             // A standby without a receiver of its own asks the store only every 15 minutes.
             let mut all = 0..self.nodes.len();
             let is_cut_off = (all.len() == 1
                 || all.all(|it| self.schedule.has_hooks(it) == (it == node)))
                 && process.started.elapsed().as_secs() > RESUMES
-                && self.schedule.steps.iter().any(is_refused)
-                && self.schedule.is_quiet(now, RESUMES, is_flaky);
+                && self.schedule.steps.iter().any(is_refused);
             if is_ok && !is_cut_off {
                 continue;
             }
@@ -158,9 +156,9 @@ impl World<'_> {
             )?;
         }
         // What an agent has told is in its state file.
-        let has_forgotten = self
-            .schedule
-            .has_had_fault(now, |it| matches!(it, Fault::LostDisk(_) | Fault::OldDisk(..)));
+        let has_forgotten = self.schedule.has_had_fault(now, |it| {
+            matches!(it, Fault::LostDisk(_) | Fault::OldDisk(..) | Fault::OldMachine(..))
+        });
         // Many elections need care for an hour.
         let elections = self
             .schedule
@@ -301,9 +299,12 @@ impl World<'_> {
         }
         let mut status = self.outside.status(&vault).await;
         require(is_kept || !status.is_empty(), "status is wrongly ok", lags)?;
-        // Nothing brings a lost part of the log back.
+        // Nothing brings back a lost part of the log, or a key that no running agent has had.
         if self.schedule.has_had_fault(now, |fault| matches!(fault, Fault::LostObject(..))) {
             status.retain(|problem| !problem.contains("cannot restore all of its window"));
+            if self.schedule.has_had_fault(now, |fault| fault.stops().is_some()) {
+                status.retain(|problem| !problem.contains("wrapped keys for it are missing"));
+            }
         }
         require(now < END || status.is_empty(), "status stays bad", || status.join("; "))
     }

@@ -7,14 +7,16 @@ use holdfast_agent::report::problems::Kind;
 pub(super) const PERSON: u64 = CALM + 300;
 /// A duty works again within this time, also if a request has hung.
 pub(super) const RESUMES: u64 = 180;
-/// The same for what needs the next scheduled backup.
+/// An agent has opened the keys of the others within this time.
+const PREPARES: u64 = 150;
+/// What needs the next scheduled backup works again within this time.
 pub(super) const NEXT_BACKUP: u64 = 600 + 60 + RESUMES;
 
 /// For how many seconds after its end a fault explains a node's problem.
 fn explanation(fault: Fault, kind: Kind, node: usize) -> Option<u64> {
     let is_down = |store| fault.outage(store, node).is_some();
     let is_etcd = matches!(fault, Fault::EtcdDown(_)) || fault.forks();
-    let is_loss = matches!(fault, Fault::LostObject(..));
+    let is_loss = matches!(fault, Fault::LostObject(..) | Fault::OldMachine(..));
     let is_clock = matches!(fault, Fault::ClockJump(..));
     let is_vault = is_down(VAULT) || fault == Fault::KmsDown;
     let (is_cause, lasts) = match kind {
@@ -96,12 +98,15 @@ impl Schedule {
     pub(super) fn can_write(&self, now: u64, window: u64, store: usize) -> bool {
         let is_up = |member: &usize| self.is_quiet(now, window, |it| it.stops_member(*member));
         // Only a backup mends these.
-        let needs_backup = |fault| matches!(fault, Fault::LostObject(..) | Fault::Restore);
+        let needs_backup =
+            |fault| matches!(fault, Fault::LostObject(..) | Fault::OldMachine(..) | Fault::Restore);
+        // No standby copies the log for a writer that cannot reach the replica.
+        let cuts_replica = |fault| matches!(fault, Fault::StoreDown(REPLICA, ..));
         now >= window
             && (0..self.members()).filter(is_up).count() * 2 > self.members()
             && (0..self.nodes).any(|node| is_up(&node) && self.is_able(now, window, store, node))
             && self.is_quiet(now, window.max(NEXT_BACKUP), needs_backup)
-            && (store == VAULT || self.can_copy(now, window))
+            && (store == VAULT || self.is_quiet(now, window, cuts_replica))
             && !self.waits_for_person(now, window)
     }
 
@@ -110,8 +115,16 @@ impl Schedule {
             move |fault: Fault| fault.stops() == Some(node) || fault.outage(store, node).is_some()
         };
         // Only an agent that was there before the KMS failed has the keys.
+        let was_prepared = |&Step(_, at, _): &Step| {
+            self.is_quiet(now, now - at + PREPARES, lacks(VAULT))
+                && (self.nodes == 1 || !self.may_have_new_key(at))
+        };
         let has_keys = self.is_quiet(now, window, |fault| fault == Fault::KmsDown)
-            || !self.has_had_fault(now, lacks(VAULT)) && (self.nodes == 1 || !self.has_new_key());
+            || self
+                .steps
+                .iter()
+                .filter(|it| it.0 == Fault::KmsDown && it.1 <= now)
+                .all(was_prepared);
         // Without the vault, only the writer of the log goes on, and only from its own spool.
         let may_change_writer = |fault| match fault {
             Fault::Crash(_) | Fault::Stop(_) => self.nodes > 1,
@@ -122,25 +135,10 @@ impl Schedule {
         has_keys && has_epoch && self.is_quiet(now, window, lacks(store))
     }
 
-    /// Whether the KMS fails so soon after a start or another fault that the other agents may not
-    /// have opened a new data key. They look once a minute.
-    fn has_new_key(&self) -> bool {
-        let (outages, others): (Vec<Step>, _) =
-            self.steps.iter().partition(|step| step.0 == Fault::KmsDown);
-        let mut changes = others.iter().flat_map(|&Step(_, at, lasts)| [at, at + lasts]).chain([0]);
-        let is_before_outage = |at| outages.iter().any(|step| (at..at + 150).contains(&step.1));
-        changes.any(is_before_outage)
-    }
-
-    /// No standby copies the log for a writer that cannot reach the replica. And an agent that has
-    /// opened the vault at its start needs it until it has begun an epoch.
-    fn can_copy(&self, now: u64, window: u64) -> bool {
-        let stops = self.steps.iter().filter(|step| step.0.stops().is_some());
-        let starts = Vec::from_iter(stops.map(|Step(_, at, lasts)| at + lasts..at + lasts + 60));
-        let is_early = |Step(fault, at, _): &Step| {
-            matches!(fault, Fault::StoreDown(VAULT, ..)) && starts.iter().any(|it| it.contains(at))
-        };
-        self.is_quiet(now, window, |fault| matches!(fault, Fault::StoreDown(REPLICA, ..)))
-            && !self.steps.iter().any(is_early)
+    /// Whether a start or a fault is so recent that other agents may not have opened a new key.
+    fn may_have_new_key(&self, now: u64) -> bool {
+        let others = self.steps.iter().filter(|step| step.0 != Fault::KmsDown);
+        let mut changes = others.flat_map(|&Step(_, at, lasts)| [at, at + lasts]).chain([0]);
+        changes.any(|at| (at..at + PREPARES).contains(&now))
     }
 }

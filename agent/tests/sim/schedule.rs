@@ -12,14 +12,14 @@ pub(super) const CALM: u64 = 2100;
 pub(super) const END: u64 = 3900;
 
 /// The number of kinds of faults.
-const KINDS: usize = 17;
+const KINDS: usize = 18;
 
 /// The numbers of the stores.
 pub(super) const VAULT: usize = 0;
 pub(super) const REPLICA: usize = 1;
 
-/// How a store fails.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// How a store fails. Of several at once, the first counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Outage {
     Refuses,
     Hangs,
@@ -40,6 +40,8 @@ pub(super) enum Fault {
     LostDisk(usize),
     /// It is killed, and starts with its state directory as of so many seconds earlier.
     OldDisk(usize, u64),
+    /// The same for a whole machine, which also has the replica.
+    OldMachine(usize, u64),
     /// The store with this number fails.
     StoreDown(usize, Option<usize>, Outage),
     /// That store loses one of the objects with this in their names, counted from the newest.
@@ -99,7 +101,9 @@ impl Fault {
     pub(super) fn stops(self) -> Option<usize> {
         match self {
             Fault::Crash(node) | Fault::Stop(node) => Some(node),
-            Fault::LostDisk(node) | Fault::OldDisk(node, _) => Some(node),
+            Fault::LostDisk(node) | Fault::OldDisk(node, _) | Fault::OldMachine(node, _) => {
+                Some(node)
+            }
             _ => None,
         }
     }
@@ -149,6 +153,7 @@ impl Fault {
             Fault::Stop(node),
             Fault::LostDisk(node),
             Fault::OldDisk(node, age),
+            Fault::OldMachine(node, age),
             Fault::StoreDown(store, some, outage),
             Fault::StoreDown(VAULT, some, outage),
             Fault::LostObject(store, object, place),

@@ -63,10 +63,8 @@ impl Line {
 
     fn writing(&self, request: impl std::hash::Hash) -> Result<&dyn ObjectStore> {
         if self.is_read_only.load(Ordering::Relaxed) {
-            return Err(Error::PermissionDenied {
-                path: String::new(),
-                source: "read-only".into(),
-            });
+            let source = std::io::Error::from(std::io::ErrorKind::ReadOnlyFilesystem).into();
+            return Err(Error::Generic { store: "simulated", source });
         }
         Ok(self.to(request))
     }

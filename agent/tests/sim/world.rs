@@ -7,7 +7,7 @@ use super::invariants::Seen;
 use super::needs::PERSON;
 use super::node::{Files, Node, START_MS, SimClock};
 use super::receiver::Receiver;
-use super::schedule::{END, Fault, Object, Schedule, Step, VAULT};
+use super::schedule::{END, Fault, Object, REPLICA, Schedule, Step, VAULT};
 use super::{Trace, Violation, judge, lock};
 use crate::support::kms::Kms;
 use bytes::Bytes;
@@ -155,7 +155,9 @@ impl<'a> World<'a> {
     /// Keeps the old disk that a fault will need in so many seconds.
     fn prepare(&mut self, place: usize, fault: Fault, left: u64) {
         match fault {
-            Fault::OldDisk(node, age) if left <= age && node < self.nodes.len() => {
+            Fault::OldDisk(node, age) | Fault::OldMachine(node, age)
+                if left <= age && node < self.nodes.len() =>
+            {
                 self.old_files.entry(place).or_insert_with(|| self.nodes[node].disk());
             }
             Fault::Rollback(age) | Fault::Redo(age) if left <= age => {
@@ -173,12 +175,17 @@ impl<'a> World<'a> {
             }
             match fault {
                 Fault::LostDisk(_) => node.replace_disk(&Files::new()),
-                Fault::OldDisk(..) => node.replace_disk(&self.old_files[&place]),
+                Fault::OldDisk(..) | Fault::OldMachine(..) => {
+                    node.replace_disk(&self.old_files[&place])
+                }
                 _ => {}
             }
         }
         match fault {
             Fault::LostObject(store, kind, back) => self.lose(store, kind, back).await,
+            Fault::OldMachine(node, age) if node < self.nodes.len() => {
+                self.roll_back_replica(age).await
+            }
             Fault::Compact => {
                 let etcd = &mut lock(&self.etcd);
                 let revision = etcd.disk.history.revision;
@@ -289,6 +296,18 @@ impl<'a> World<'a> {
         }
     }
 
+    async fn roll_back_replica(&self, seconds: u64) {
+        let Some(store) = self.outside.stores.get(REPLICA) else { return };
+        let then_ms = self.outside.clock.now_ms() - 1000 * i64::try_from(seconds).unwrap();
+        let objects: Vec<ObjectMeta> = store.list(None).try_collect().await.unwrap();
+        // The first copy has been made by then.
+        let is_later =
+            |it: &&ObjectMeta| it.last_modified.timestamp_millis() > then_ms.max(START_MS + 50_000);
+        for later in objects.iter().filter(is_later) {
+            store.delete(&later.location).await.unwrap();
+        }
+    }
+
     fn lasting(&self, now: u64) -> Vec<Fault> {
         let steps = self
             .schedule
@@ -326,7 +345,7 @@ impl<'a> World<'a> {
             });
             node.clock.error_ms.store(jumps.sum(), Ordering::Relaxed);
             for (store, line) in node.process.iter().flat_map(|it| &it.lines).enumerate() {
-                line.set(faults.iter().find_map(|fault| fault.outage(store, node.number)));
+                line.set(faults.iter().filter_map(|fault| fault.outage(store, node.number)).min());
             }
         }
     }
