@@ -266,7 +266,7 @@ impl StatusWriter {
         StatusWriter { pending, task }
     }
 
-    /// Writes the current status if it has changed; `in_job`: only for other problems or spare keys.
+    /// Writes the current status if it has changed; `in_job`: only for problems or spare keys.
     pub(crate) fn update(&self, new: Pending, in_job: bool) {
         self.pending.send_if_modified(|known| {
             // A refused agent only corrects what this process has written: on the clone of a

@@ -49,7 +49,7 @@ pub struct KeyRepair {
 #[derive(Debug, Default)]
 pub(super) struct KeyChecks {
     /// When all wraps were last read, by the clock that counts from the boot.
-    full_check_ms: Option<i64>,
+    pub(super) full_check_ms: Option<i64>,
     /// The sealing keys that neither the configured keys nor this process can open.
     pub(super) locked: BTreeSet<Bytes>,
 }

@@ -138,6 +138,8 @@ impl Vault {
         // are missing.
         let in_time = Operation::begin(began_ms).may_attempt(self.access().clock().boot_ms());
         self.writer().wraps_repaired |= in_time;
+        // This process may still have such a key, and can wrap it again.
+        self.writer().key_checks.full_check_ms.take_if(|_| !gone.is_empty());
         options.damaged.extend(objects_without_key(&self.chain, &gone).filter(|_| in_time));
         let is_usable = |keys: &Arc<WriterKeys>| {
             keys.is_usable(&self.chain) && !gone.contains(&keys.sealing_key().id)
