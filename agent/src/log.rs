@@ -269,9 +269,11 @@ impl Log<'_> {
     /// Stands for election and writes the log, again and again.
     async fn serve(&self) {
         let mut attempts = self.context.attempts(Kind::LogTakeover, "");
-        let mut patience = Duration::ZERO;
-        while let Some(elected) = self.shutdown.unless(self.campaign(patience, &mut attempts)).await
+        let (mut patience, mut doubt) = (Duration::ZERO, Duration::ZERO);
+        while let Some(elected) =
+            self.shutdown.unless(self.campaign(patience, doubt, &mut attempts)).await
         {
+            let (began, had_lease) = (Instant::now(), elected.is_ok());
             let ended = match elected {
                 Ok(lease) => self.term(lease, &mut attempts).await,
                 Err(error) => Err(error),
@@ -288,6 +290,11 @@ impl Log<'_> {
                 true => Duration::from_secs(2) + pause.max(timings.chain_poll / 3),
                 false => Duration::ZERO,
             };
+            // Another agent may fail in the same way, and hold the lease for as long.
+            if had_lease {
+                let took = began.elapsed().min(timings.outage_after * 3);
+                doubt = if has_vault_failed { took + timings.outage_after } else { Duration::ZERO };
+            }
             if let Err(error) = ended {
                 self.shutdown.unless(attempts.failed(error)).await;
             }
@@ -298,9 +305,11 @@ impl Log<'_> {
     }
 
     /// Waits until the vault has a snapshot for the log to continue, and this agent is elected.
+    /// Another agent counts as the writer once it has held the lease for the time of `doubt`.
     async fn campaign(
         &self,
         patience: Duration,
+        doubt: Duration,
         attempts: &mut Attempts<'_>,
     ) -> Result<election::Lease, LogError> {
         let owner = &self.context.vault;
@@ -322,6 +331,7 @@ impl Log<'_> {
             crate::etcd::survey::connect(&self.context.config.etcd)?
         };
         let lease = election::Lease::new(client, self.access.cluster(), self.shared.clone());
+        let mut free_at = Instant::now();
         loop {
             // Only an agent that reaches the store asks for the lease.
             let remaining = lease.remaining().await?;
@@ -336,10 +346,13 @@ impl Log<'_> {
                 None if self.is_elected(&lease, &mut owner.current().await?).await? => {
                     return Ok(lease);
                 }
-                None => {}
+                None => free_at = Instant::now(),
+                Some(_) if free_at.elapsed() < doubt => {}
                 Some(_) => self.set_role(Role::Standby),
             }
-            attempts.succeeded();
+            if free_at.elapsed() >= doubt {
+                attempts.succeeded();
+            }
             tokio::time::sleep(election::ASK_EVERY).await;
         }
     }

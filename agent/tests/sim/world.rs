@@ -176,7 +176,7 @@ impl<'a> World<'a> {
             match fault {
                 Fault::LostDisk(_) => node.replace_disk(&Files::new()),
                 Fault::OldDisk(..) | Fault::OldMachine(..) => {
-                    node.replace_disk(&self.old_files[&place])
+                    node.replace_disk(&self.old_files[&place]);
                 }
                 _ => {}
             }
@@ -184,7 +184,7 @@ impl<'a> World<'a> {
         match fault {
             Fault::LostObject(store, kind, back) => self.lose(store, kind, back).await,
             Fault::OldMachine(node, age) if node < self.nodes.len() => {
-                self.roll_back_replica(age).await
+                self.roll_back_replica(age).await;
             }
             Fault::Compact => {
                 let etcd = &mut lock(&self.etcd);
