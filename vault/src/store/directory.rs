@@ -31,8 +31,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 /// The folder of all clusters (docs/internals/format.md).
 const CLUSTERS: &str = "c";
 
-/// How often a missing folder is created before a write fails.
-const MAX_FOLDER_ATTEMPTS: u32 = 10;
+/// The most folders that one write creates.
+const MAX_FOLDERS: u32 = 16;
 
 /// Gives a file a second name.
 type Link = fn(&Path, &Path) -> io::Result<()>;
@@ -68,11 +68,21 @@ impl Directory {
     }
 
     fn begin(&self, location: &Name, keeps_reserve: bool) -> Result<Staged> {
-        self.check_mounted(location)?;
         let place = self.files.path_to_filesystem(location)?;
-        let mut staged = Staged::begin(place, self.link).map_err(failed)?;
-        staged.keeps_reserve = keeps_reserve;
-        Ok(staged)
+        let mut made = 0;
+        loop {
+            match Staged::begin(&place, self.link, keeps_reserve) {
+                // The disk may be unmounted at any moment, so the check comes after the search, and
+                // no folder is created together with its parent.
+                Err(error) if error.kind() == ErrorKind::NotFound && made < MAX_FOLDERS => {
+                    let missing = place.ancestors().skip(1).take_while(|it| !it.is_dir()).last();
+                    self.check_mounted(location)?;
+                    missing.map_or(Ok(()), ownership::create_folder).map_err(failed)?;
+                    made += 1;
+                }
+                staged => return staged.map_err(failed),
+            }
+        }
     }
 }
 
@@ -167,26 +177,21 @@ struct Staged {
 }
 
 impl Staged {
-    fn begin(place: PathBuf, link: Link) -> io::Result<Staged> {
-        let folder = place.parent().unwrap_or(Path::new("/")).to_owned();
-        let (mut number, mut made) = (1u32, 0);
+    fn begin(place: &Path, link: Link, keeps_reserve: bool) -> io::Result<Staged> {
+        let (folder, place) = (place.parent().unwrap_or(Path::new("/")), place.to_owned());
+        let mut number = 1u32;
         loop {
             let mut path = place.clone().into_os_string();
             path.push(format!("#{number}"));
             let path = PathBuf::from(path);
             match File::options().read(true).write(true).create_new(true).open(&path) {
                 Ok(file) => {
-                    let adopted = ownership::adopt(&file, &folder);
+                    let adopted = ownership::adopt(&file, folder);
                     let (file, gone) = (RwLock::new(Some(file)), AtomicBool::new(false));
-                    let staged = Staged { file, path, place, link, keeps_reserve: true, gone };
+                    let staged = Staged { file, path, place, link, keeps_reserve, gone };
                     return adopted.map(|()| staged);
                 }
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => number += 1,
-                // Another writer may have created the folder meanwhile.
-                Err(error) if error.kind() == ErrorKind::NotFound && made < MAX_FOLDER_ATTEMPTS => {
-                    ownership::create_folders(&folder)?;
-                    made += 1;
-                }
                 Err(error) => return Err(error),
             }
         }
@@ -394,6 +399,31 @@ mod tests {
         std::fs::write(folder.path().join(ROOT_NAME), "").unwrap();
         assert!(store.get("c/1/status", 1).await.unwrap_err().is_not_found());
         put("c/1/status").await.unwrap();
+    }
+
+    #[test]
+    fn a_write_does_not_create_a_vault_that_disappears_meanwhile() {
+        for _ in 0..300 {
+            let folder = tempfile::tempdir().unwrap();
+            let root = folder.path().join("vault");
+            std::fs::create_dir_all(root.join("c/1")).unwrap();
+            let directory = Directory::open(&root, false).unwrap();
+            let (begun, first) = std::sync::mpsc::channel();
+            std::thread::scope(|scope| {
+                scope.spawn(|| {
+                    let name = Name::from("c/1/status");
+                    while directory.begin(&name, false).is_ok()
+                        && !folder.path().join("end").exists()
+                    {
+                        begun.send(()).unwrap();
+                    }
+                });
+                first.recv().unwrap();
+                std::fs::rename(&root, folder.path().join("disk")).unwrap();
+                std::fs::write(folder.path().join("end"), "").unwrap();
+            });
+            assert!(!root.exists());
+        }
     }
 
     #[tokio::test(flavor = "multi_thread")]

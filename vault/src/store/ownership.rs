@@ -67,6 +67,11 @@ pub(crate) fn create_folders(path: &Path) -> io::Result<()> {
     create(path, 0o777, adopt)
 }
 
+/// Like [`create_folders`], but fails if the parent is missing.
+pub(super) fn create_folder(path: &Path) -> io::Result<()> {
+    create_in_parent(path, 0o777, adopt)
+}
+
 /// The same for private data: mode 0700, with the owner of the parent folder.
 ///
 /// # Errors
@@ -75,12 +80,19 @@ pub fn create_private_folders(path: &Path) -> io::Result<()> {
     create(path, 0o700, |folder, above| adopt_owner(folder, above).map(|_| ()))
 }
 
-fn create(path: &Path, mode: u32, adopt: fn(&File, &Path) -> io::Result<()>) -> io::Result<()> {
+/// Gives a new folder the owner of its parent.
+type Adopt = fn(&File, &Path) -> io::Result<()>;
+
+fn create(path: &Path, mode: u32, adopt: Adopt) -> io::Result<()> {
     if path.as_os_str().is_empty() || path.is_dir() {
         return Ok(());
     }
+    create(path.parent().unwrap_or(Path::new("")), mode, adopt)?;
+    create_in_parent(path, mode, adopt)
+}
+
+fn create_in_parent(path: &Path, mode: u32, adopt: Adopt) -> io::Result<()> {
     let parent = path.parent().unwrap_or(Path::new(""));
-    create(parent, mode, adopt)?;
     match DirBuilder::new().mode(mode).create(path) {
         // Another process created it meanwhile and sets its owner.
         Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_dir() => return Ok(()),
