@@ -34,12 +34,13 @@ pub(super) async fn run(call: &Call) -> Result<(), Failure> {
 async fn campaign(session: &Session, name: &str, proposal: &str) -> Result<(), Failure> {
     let lease = KeptLease::grant(session, TTL_SECONDS).await?;
     let place = enter(session, name, proposal.as_bytes(), &lease).await?;
+    let mut interrupt = std::pin::pin!(wait_for_interrupt());
     let ended = tokio::select! {
         turn = place.wait_for_turn(session) => match turn {
-            Ok(()) => lead(session, &place, &lease).await,
+            Ok(()) => lead(session, &place, &lease, interrupt).await,
             Err(failure) => Err(failure),
         },
-        () = wait_for_interrupt() => Err(Failure::error("context canceled")),
+        () = &mut interrupt => Err(Failure::error("context canceled")),
     };
     let left = place.leave(session).await;
     lease.revoke(session).await;
@@ -50,10 +51,11 @@ async fn lead(
     session: &Session,
     place: &super::queue::Place,
     lease: &KeptLease,
+    interrupt: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
     session.print(&Answer::Range(&place.read(session).await?))?;
     tokio::select! {
-        () = wait_for_interrupt() => Ok(()),
+        () = interrupt => Ok(()),
         () = lease.wait_until_lost() => Err(Failure::error("elect: session expired")),
     }
 }

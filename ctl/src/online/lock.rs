@@ -17,12 +17,13 @@ pub(super) async fn run(call: &Call) -> Result<(), Failure> {
     let session = call.session()?;
     let lease = KeptLease::grant(&session, call.args.int("ttl")).await?;
     let place = enter(&session, name, b"", &lease).await?;
+    let mut interrupt = std::pin::pin!(wait_for_interrupt());
     let ended = tokio::select! {
         turn = place.wait_for_turn(&session) => match turn {
-            Ok(()) => hold(&session, &place, &lease, command).await,
+            Ok(()) => hold(&session, &place, &lease, command, interrupt).await,
             Err(failure) => Err(failure),
         },
-        () = wait_for_interrupt() => Err(Failure::error("context canceled")),
+        () = &mut interrupt => Err(Failure::error("context canceled")),
     };
     let left = place.leave(&session).await;
     lease.revoke(&session).await;
@@ -34,6 +35,7 @@ async fn hold(
     place: &Place,
     lease: &KeptLease,
     command: &[String],
+    interrupt: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
     let there = place.read(session).await?;
     if there.kvs.is_empty() {
@@ -42,7 +44,7 @@ async fn hold(
     let Some((program, arguments)) = command.split_first() else {
         session.print(&Answer::Range(&there))?;
         return tokio::select! {
-            () = wait_for_interrupt() => Ok(()),
+            () = interrupt => Ok(()),
             () = lease.wait_until_lost() => Err(Failure::error("session expired")),
         };
     };

@@ -187,7 +187,8 @@ async fn wait_for_deletion(session: &Session, key: &[u8], revision: i64) -> Resu
     }
 }
 
-/// Waits until the process gets SIGINT or SIGTERM.
+/// Waits until the process gets SIGINT or SIGTERM. From the first poll on, these signals no longer
+/// end the process, and those between two calls are lost. So a command keeps one call.
 pub(super) async fn wait_for_interrupt() {
     use tokio::signal::unix::{SignalKind, signal};
     let (Ok(mut interrupt), Ok(mut terminate)) =
