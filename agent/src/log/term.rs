@@ -44,6 +44,8 @@ impl Log<'_> {
         mut lease: Lease,
         attempts: &mut Attempts<'_>,
     ) -> Result<(), LogError> {
+        // Other threads wake at the epoch's commit, and must not leave their work to another agent.
+        self.set_role(Role::Undecided);
         let take_over = async |vault: &mut Vault| self.take_over(vault, &mut lease).await;
         let mut recorder = match self.shutdown.unless(self.context.vault.lend(take_over)).await {
             Some(Ok(Some(recorder))) => recorder,
