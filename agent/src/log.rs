@@ -105,6 +105,8 @@ struct Log<'a> {
     silent_epoch: Cell<u64>,
     /// An epoch that another process has continued in the vault, under this agent's numbers.
     forked_epoch: Sender<u64>,
+    /// The end of the vault's log, as long as it has not moved since this agent's term failed.
+    stalled_at: Cell<Option<Place>>,
     /// Whether a backup was requested for what the last comparison of the members has found.
     has_asked_for_vote: Cell<bool>,
     /// The epoch that this agent writes, if the vault packs its log.
@@ -144,6 +146,7 @@ async fn write(
         pace: RefCell::new(pacing::Pace::new(Instant::now().into_std())),
         silent_epoch: Cell::default(),
         forked_epoch: Sender::default(),
+        stalled_at: Cell::default(),
         has_asked_for_vote: Cell::default(),
         bundled_epoch: RefCell::default(),
         spool: Arc::new(spool),
@@ -156,10 +159,10 @@ async fn write(
             Some(Err(error)) => error,
         };
         let cluster = context.vault.witness().and_then(|known| known.cluster.parse().ok());
-        if let Some(cluster) = cluster.filter(|_| !link.is_outsider())
+        if let Some(cluster) = cluster
             && let Ok(spool) = open_spool(context, config, cluster)
             && let Some(replicas) =
-                shutdown.unless(resume::replicas(context, cluster, &spool)).await
+                shutdown.unless(resume::replicas(context, link, cluster, &spool)).await
             && let Some(first) = replicas.first()
         {
             let log = log_with(first.vault.access(), spool);
@@ -269,13 +272,17 @@ impl Log<'_> {
     /// Stands for election and writes the log, again and again.
     async fn serve(&self) {
         let mut attempts = self.context.attempts(Kind::LogTakeover, "");
-        let (mut patience, mut doubt) = (Duration::ZERO, Duration::ZERO);
-        while let Some(elected) =
-            self.shutdown.unless(self.campaign(patience, doubt, &mut attempts)).await
+        let mut patience = Duration::ZERO;
+        while let Some(elected) = self.shutdown.unless(self.campaign(patience, &mut attempts)).await
         {
-            let (began, had_lease) = (Instant::now(), elected.is_ok());
             let ended = match elected {
-                Ok(lease) => self.term(lease, &mut attempts).await,
+                Ok(lease) => {
+                    let ended = self.term(lease, &mut attempts).await;
+                    let epoch =
+                        self.context.vault.last_read().map_or(0, |vault| vault.head().epoch);
+                    self.stalled_at.set(ended.is_err().then_some((epoch, u64::MAX)));
+                    ended
+                }
                 Err(error) => Err(error),
             };
             self.set_role(Role::Undecided);
@@ -290,11 +297,6 @@ impl Log<'_> {
                 true => Duration::from_secs(2) + pause.max(timings.chain_poll / 3),
                 false => Duration::ZERO,
             };
-            // Another agent may fail in the same way, and hold the lease for as long.
-            if had_lease {
-                let took = began.elapsed().min(timings.outage_after * 3);
-                doubt = if has_vault_failed { took + timings.outage_after } else { Duration::ZERO };
-            }
             if let Err(error) = ended {
                 self.shutdown.unless(attempts.failed(error)).await;
             }
@@ -305,11 +307,9 @@ impl Log<'_> {
     }
 
     /// Waits until the vault has a snapshot for the log to continue, and this agent is elected.
-    /// Another agent counts as the writer once it has held the lease for the time of `doubt`.
     async fn campaign(
         &self,
         patience: Duration,
-        doubt: Duration,
         attempts: &mut Attempts<'_>,
     ) -> Result<election::Lease, LogError> {
         let owner = &self.context.vault;
@@ -331,7 +331,6 @@ impl Log<'_> {
             crate::etcd::survey::connect(&self.context.config.etcd)?
         };
         let lease = election::Lease::new(client, self.access.cluster(), self.shared.clone());
-        let mut free_at = Instant::now();
         loop {
             // Only an agent that reaches the store asks for the lease.
             let remaining = lease.remaining().await?;
@@ -346,15 +345,27 @@ impl Log<'_> {
                 None if self.is_elected(&lease, &mut owner.current().await?).await? => {
                     return Ok(lease);
                 }
-                None => free_at = Instant::now(),
-                Some(_) if free_at.elapsed() < doubt => {}
+                _ if self.is_stalled().await? => {
+                    tokio::time::sleep(self.context.config.timings.chain_poll / 10).await;
+                    continue;
+                }
+                None => {}
                 Some(_) => self.set_role(Role::Standby),
             }
-            if free_at.elapsed() >= doubt {
-                attempts.succeeded();
-            }
+            attempts.succeeded();
             tokio::time::sleep(election::ASK_EVERY).await;
         }
+    }
+
+    /// Whether nobody has added to the vault's log since this agent has failed to. The lease shows no
+    /// writer then, because its holder may fail in the same way.
+    async fn is_stalled(&self) -> Result<bool, LogError> {
+        let Some(earlier) = self.stalled_at.get() else { return Ok(false) };
+        let vault = self.context.vault.current().await?;
+        let log = holdfast_vault::log::Log::list_ends_for_newest(vault.chain()).await?;
+        let end = log.runs().last().map_or((0, 0), |run| (run.epoch(), run.numbers.end));
+        self.stalled_at.set((end <= earlier).then_some(end));
+        Ok(end <= earlier)
     }
 
     /// Raises an alarm, and has the whole database read.

@@ -8,7 +8,7 @@
 use super::election::Lease;
 use super::recorder::Recorder;
 use super::spool::LogSpool;
-use super::{Log, Place, Role};
+use super::{Log, LogLink, Place, Role};
 use crate::context::Context;
 use crate::etcd::continuity::HistoryEnd;
 use crate::etcd::survey::connect;
@@ -37,12 +37,13 @@ pub(super) struct Replica<'a> {
 #[holdfast_vault::boxed(?Send)]
 pub(super) async fn replicas<'a>(
     context: &'a Context,
+    link: &LogLink,
     cluster: ClusterId,
     spool: &LogSpool,
 ) -> Vec<Replica<'a>> {
     let own_epoch = {
         let state = &context.shared.lock().state;
-        let is_refused = state.refused.is_some() || state.unrelated.is_some();
+        let is_refused = state.refused.is_some() || state.unrelated.is_some() || link.is_outsider();
         state.followed.as_ref().filter(|_| !is_refused).map(|followed| followed.epoch)
     };
     let Some(last) = spool.newest().filter(|last| Some(last.0) == own_epoch) else {
@@ -111,10 +112,10 @@ impl Log<'_> {
             }
             let next = self.access.names().log(epoch, last + 1);
             let has_next = tokio::time::timeout(WITNESS_TIMEOUT, vault.store().exists(&next)).await;
-            if matches!(has_next, Ok(Ok(true))) || self.link.is_outsider() {
+            if matches!(has_next, Ok(Ok(true))) {
                 return None;
             }
-            Some(replicas(self.context, self.access.cluster(), &self.spool).await)
+            Some(replicas(self.context, self.link, self.access.cluster(), &self.spool).await)
         };
         let replicas = self.shutdown.unless(find).await.flatten().unwrap_or_default();
         let mut stored = self.link.stored_place.subscribe();
@@ -168,7 +169,8 @@ impl Log<'_> {
             recorder.seal()?;
         }
         if self.shutdown.is_set() {
-            let last_copy = self::replicas(self.context, self.access.cluster(), &self.spool);
+            let last_copy =
+                self::replicas(self.context, self.link, self.access.cluster(), &self.spool);
             let _ = tokio::time::timeout(LAST_COPY_TIMEOUT, last_copy).await;
         }
         Ok(ended?)
