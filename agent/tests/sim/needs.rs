@@ -9,6 +9,8 @@ pub(super) const PERSON: u64 = CALM + 300;
 pub(super) const RESUMES: u64 = 180;
 /// An agent has opened the keys of the others within this time.
 const PREPARES: u64 = 150;
+/// The same for agents that start together.
+const FIRST_KEYS: u64 = 30;
 /// What needs the next scheduled backup works again within this time.
 pub(super) const NEXT_BACKUP: u64 = 600 + 60 + RESUMES;
 
@@ -135,10 +137,10 @@ impl Schedule {
         has_keys && has_epoch && self.is_quiet(now, window, lacks(store))
     }
 
-    /// Whether a start or a fault is so recent that other agents may not have opened a new key.
+    /// Whether a fault or the start is so recent that other agents may not have opened a new key.
     fn may_have_new_key(&self, now: u64) -> bool {
         let others = self.steps.iter().filter(|step| step.0 != Fault::KmsDown);
-        let mut changes = others.flat_map(|&Step(_, at, lasts)| [at, at + lasts]).chain([0]);
-        changes.any(|at| (at..at + PREPARES).contains(&now))
+        let mut changes = others.flat_map(|&Step(_, at, lasts)| [at, at + lasts]);
+        now < FIRST_KEYS || changes.any(|at| (at..at + PREPARES).contains(&now))
     }
 }

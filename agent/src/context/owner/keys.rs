@@ -13,6 +13,7 @@ use holdfast_vault::chain::ChainError;
 use holdfast_vault::format::SealingKeyId;
 use holdfast_vault::keys::{KeyName, ProviderKind};
 use holdfast_vault::readable::KeyRepair;
+use std::time::Duration;
 
 impl VaultOwner {
     /// Writes the root and the wraps that the vault lacks.
@@ -24,11 +25,13 @@ impl VaultOwner {
         self.repair_keys(vault).await
     }
 
-    /// Keeps a daemon able to write while the KMS is down, also one on standby. Never ends.
+    /// Keeps a daemon able to write while the KMS is down, also one on standby. Agents that start
+    /// together publish their keys within seconds, so the first pauses are short. Never ends.
     pub(crate) async fn prepare_for_kms_outages(&self) {
-        let mut commits = self.commits();
+        let (mut commits, mut pause) = (self.commits(), Duration::from_millis(500));
         loop {
             if let Some(mut vault) = self.last_read() {
+                pause = self.config.timings.findings_poll.min(pause * 2);
                 let prepared = vault.prepare_for_kms_outage().await;
                 self.adopt(&vault);
                 self.shared
@@ -40,8 +43,7 @@ impl VaultOwner {
                     Err(error) => tracing::debug!(%error, "Cannot prepare for a KMS outage."),
                 }
             }
-            let _ =
-                tokio::time::timeout(self.config.timings.findings_poll, commits.changed()).await;
+            let _ = tokio::time::timeout(pause, commits.changed()).await;
         }
     }
 
