@@ -132,14 +132,19 @@ impl World<'_> {
     /// The receiver knows of what lasts, and in the end of nothing.
     fn check_hooks(&mut self, now: u64) -> Result<(), Violation> {
         let receiver = &self.outside.receiver;
+        let has_failure = |host: Option<&str>| receiver.is_open(["failure", "recovery"], host);
         let (is_failing, needs_care) =
-            (receiver.is_open("failure", "recovery"), receiver.is_open("care", "careEnded"));
+            (has_failure(None), receiver.is_open(["care", "careEnded"], None));
         for node in self.nodes.iter().filter(|node| self.schedule.has_hooks(node.number)) {
             let (healthy, known) = &mut self.seen.healthy[node.number];
             let (is_ok, page) =
                 node.process.as_ref().map_or((true, String::new()), |it| it.pages.health());
             let reason = page.lines().next().unwrap_or_default();
-            if is_failing && !is_ok {
+            // Without the vault, no other agent can know of its problem.
+            let is_cut_off =
+                !self.schedule.is_quiet(now, RESUMES, |it| it.outage(VAULT, node.number).is_some());
+            let has_told = is_cut_off && has_failure(Some(&format!("cp-{}", node.number)));
+            if (is_failing || has_told) && !is_ok {
                 reason.clone_into(known);
             }
             if is_ok || known == reason {

@@ -12,8 +12,8 @@ use tonic::body::Body;
 #[derive(Debug, Clone)]
 pub(super) struct Receiver {
     trace: Trace,
-    /// The event of each message.
-    heard: Arc<Mutex<Vec<String>>>,
+    /// The event and the host of each message.
+    heard: Arc<Mutex<Vec<(String, String)>>>,
 }
 
 impl Receiver {
@@ -21,10 +21,13 @@ impl Receiver {
         Receiver { trace: trace.clone(), heard: Arc::default() }
     }
 
-    /// Whether it has last heard of the `beginning` of something, and not of its `end`.
-    pub(super) fn is_open(&self, beginning: &str, end: &str) -> bool {
+    /// Whether it has last heard of the `beginning` of something, and not of its `end`: from this
+    /// host, or else from any.
+    pub(super) fn is_open(&self, [beginning, end]: [&str; 2], from: Option<&str>) -> bool {
         let heard = lock(&self.heard);
-        heard.iter().rfind(|it| *it == beginning || *it == end).is_some_and(|it| it == beginning)
+        let meant = heard.iter().filter(|(_, host)| from.is_none_or(|from| from == host));
+        let last = meant.map(|(event, _)| event).rfind(|it| *it == beginning || *it == end);
+        last.is_some_and(|event| event == beginning)
     }
 }
 
@@ -38,7 +41,7 @@ impl Network for Receiver {
                 ["event", "host", "text"].map(|it| message[it].as_str().unwrap());
             tracing::error!(event, host, text, "HEARD");
             own.trace.add((event, host));
-            lock(&own.heard).push(event.to_owned());
+            lock(&own.heard).push((event.to_owned(), host.to_owned()));
             Ok(Response::new(Body::empty()))
         })
     }

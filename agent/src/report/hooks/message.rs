@@ -213,7 +213,8 @@ impl Message {
         let Some(texts) = &status.care else {
             let text = match event {
                 Event::Failure => &status.problems.join("; "),
-                Event::Recovery => "all is well again",
+                // It cannot know the problems of an agent that is cut off from the vault.
+                Event::Recovery => "this agent sees no more problems",
                 _ => "this is a test",
             };
             return Message::with_text(event, text, status, now);
