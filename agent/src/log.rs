@@ -357,8 +357,8 @@ impl Log<'_> {
         }
     }
 
-    /// Whether nobody has added to the vault's log since this agent has failed to. The lease shows no
-    /// writer then, because its holder may fail in the same way.
+    /// Whether nobody has added to the vault's log since this agent has failed to. The lease shows
+    /// no writer then, because its holder may fail in the same way.
     async fn is_stalled(&self) -> Result<bool, LogError> {
         let Some(earlier) = self.stalled_at.get() else { return Ok(false) };
         let vault = self.context.vault.current().await?;
