@@ -42,8 +42,8 @@ type Link = fn(&Path, &Path) -> io::Result<()>;
 pub(super) struct Directory {
     files: LocalFileSystem,
     root: PathBuf,
-    /// Whether a new vault may be created here.
-    create: bool,
+    /// Whether a new vault may be created here. That ends as soon as the folder has one.
+    create: Arc<AtomicBool>,
     link: Link,
 }
 
@@ -52,38 +52,49 @@ impl Directory {
     pub(super) fn open(path: &Path, create: bool) -> Result<Directory> {
         let link: Link = |file, name| std::fs::hard_link(file, name);
         let files = LocalFileSystem::new_with_prefix(path)?;
+        let create = Arc::new(AtomicBool::new(create && !has_vault(path)));
         Ok(Directory { files, root: path.to_owned(), create, link })
     }
 
-    /// Fails for a cluster's object in a directory without a vault. A write would create the
-    /// cluster's folders in the mount point, and a read would take the object as deleted.
-    fn check_mounted(&self, location: &Name) -> Result<()> {
-        let of_cluster = location.prefix_matches(&Name::from(CLUSTERS));
-        let is_there = |name: &str| self.root.join(name).exists();
-        if !self.create && of_cluster && !is_there(CLUSTERS) && !is_there(ROOT_NAME) {
+    /// Fails if the vault's disk has gone. A write would go into the mount point, and a read would
+    /// take the object as deleted.
+    fn check_mounted(&self) -> Result<()> {
+        if has_vault(&self.root) {
+            self.create.store(false, Ordering::SeqCst);
+        } else if !self.create.load(Ordering::SeqCst) {
             let what = format!("there is no vault in {}; is it mounted?", self.root.display());
             return Err(failed(io::Error::other(what)));
         }
         Ok(())
     }
 
+    /// The disk may be unmounted at any moment, so each check comes after a look at the folders,
+    /// and no folder is created together with its parent.
     fn begin(&self, location: &Name, keeps_reserve: bool) -> Result<Staged> {
         let place = self.files.path_to_filesystem(location)?;
+        let is_of_vault = is_of_cluster(location) || location.as_ref() == ROOT_NAME;
+        let check = || if is_of_vault { self.check_mounted() } else { Ok(()) };
         let mut made = 0;
         loop {
             match Staged::begin(&place, self.link, keeps_reserve) {
-                // The disk may be unmounted at any moment, so the check comes after the search, and
-                // no folder is created together with its parent.
                 Err(error) if error.kind() == ErrorKind::NotFound && made < MAX_FOLDERS => {
                     let missing = place.ancestors().skip(1).take_while(|it| !it.is_dir()).last();
-                    self.check_mounted(location)?;
+                    check()?;
                     missing.map_or(Ok(()), ownership::create_folder).map_err(failed)?;
                     made += 1;
                 }
-                staged => return staged.map_err(failed),
+                staged => return check().and(staged.map_err(failed)),
             }
         }
     }
+}
+
+fn has_vault(folder: &Path) -> bool {
+    [CLUSTERS, ROOT_NAME].iter().any(|name| folder.join(name).exists())
+}
+
+fn is_of_cluster(location: &Name) -> bool {
+    location.prefix_matches(&Name::from(CLUSTERS))
 }
 
 impl std::fmt::Display for Directory {
@@ -128,9 +139,9 @@ impl ObjectStore for Directory {
 
     async fn get_opts(&self, location: &Name, options: GetOptions) -> Result<GetResult> {
         let found = self.files.get_opts(location, options).await;
-        if matches!(found, Err(object_store::Error::NotFound { .. })) {
-            let (this, location) = (self.clone(), location.clone());
-            blocking(move || this.check_mounted(&location)).await?;
+        if matches!(found, Err(object_store::Error::NotFound { .. })) && is_of_cluster(location) {
+            let this = self.clone();
+            blocking(move || this.check_mounted()).await?;
         }
         found
     }
@@ -391,14 +402,29 @@ mod tests {
         let store =
             Store::with_backend(Arc::new(directory), "file:///there", StoreOptions::default());
         let put = |name: &'static str| store.put(name, Bytes::from_static(b"x"));
-        let error = put("c/1/status").await.unwrap_err();
-        assert!(error.to_string().contains("is it mounted?"), "{error}");
+        for name in ["c/1/status", ROOT_NAME] {
+            let error = put(name).await.unwrap_err();
+            assert!(error.to_string().contains("is it mounted?"), "{error}");
+        }
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
         let error = store.get("c/1/status", 1).await.unwrap_err();
         assert!(!error.is_loss() && error.to_string().contains("is it mounted?"), "{error}");
         std::fs::write(folder.path().join(ROOT_NAME), "").unwrap();
         assert!(store.get("c/1/status", 1).await.unwrap_err().is_not_found());
         put("c/1/status").await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_store_creates_no_second_vault_when_the_first_has_gone() {
+        let folder = tempfile::tempdir().unwrap();
+        let (first, bytes) = (store(folder.path(), None), Bytes::from_static(b"x"));
+        first.put("c/1/status", bytes.clone()).await.unwrap();
+        let later = store(folder.path(), None);
+        std::fs::remove_dir_all(folder.path().join(CLUSTERS)).unwrap();
+        for store in [first, later] {
+            let error = store.put("c/1/status", bytes.clone()).await.unwrap_err();
+            assert!(error.to_string().contains("is it mounted?"), "{error}");
+        }
     }
 
     #[test]
