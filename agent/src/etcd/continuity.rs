@@ -10,6 +10,7 @@ use holdfast_core::record::KeyValue;
 use holdfast_policies::history::{self, MARKS, Relation, Sample};
 use holdfast_restore::recover::{contents::version, versions};
 use holdfast_vault::Vault;
+use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::format::Record;
 use holdfast_vault::log::{Log, LogEnd, LogSummary, record_digest};
@@ -63,9 +64,10 @@ impl HistoryEnd {
     ) -> Result<(HistoryEnd, Option<Arc<LogSummary>>), SnapshotError> {
         let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
         let logged = match log.end(&latest.timeline_id, MARKS.into()).await {
-            // No agent ever opens what was written without the KMS and without a spare key.
-            Err(ChainError::Keys(error))
-                if error.needs_recovery_key()
+            // The key may be lost, or be the recovery key. Waiting for it would stop the log for
+            // good, although the snapshot has all that this end has.
+            Err(ChainError::Keys(error @ AccessError::Locked { .. }))
+                if !error.is_kms()
                     && log
                         .newest()
                         .await?

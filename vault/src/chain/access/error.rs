@@ -1,6 +1,6 @@
 //! Errors of opening sealed objects.
 
-use crate::format::keys::{ProviderKind, ServiceError, WrapError};
+use crate::format::keys::{ServiceError, WrapError};
 use crate::format::{FormatError, SealingKeyId};
 use crate::store::StoreError;
 
@@ -84,15 +84,6 @@ impl AccessError {
             AccessError::Locked { errors, .. } => errors.iter().any(|(_, error)| by_service(error)),
             _ => false,
         }
-    }
-
-    /// Whether the data key is wrapped for nothing but a recovery key, which was not given.
-    pub fn needs_recovery_key(&self) -> bool {
-        let is_for_recovery = |(_, error): &(_, WrapError)| match error {
-            WrapError::NoProvider { needed, .. } => needed.kind == ProviderKind::Recovery,
-            _ => false,
-        };
-        matches!(self, AccessError::Locked { errors, .. } if errors.iter().all(is_for_recovery))
     }
 }
 
