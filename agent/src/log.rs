@@ -278,9 +278,10 @@ impl Log<'_> {
             let ended = match elected {
                 Ok(lease) => {
                     let ended = self.term(lease, &mut attempts).await;
-                    let epoch =
-                        self.context.vault.last_read().map_or(0, |vault| vault.head().epoch);
-                    self.stalled_at.set(ended.is_err().then_some((epoch, u64::MAX)));
+                    self.stalled_at.set(None);
+                    if ended.is_err() {
+                        self.note_stall().await;
+                    }
                     ended
                 }
                 Err(error) => Err(error),
@@ -357,8 +358,17 @@ impl Log<'_> {
         }
     }
 
+    /// Notes where the vault's log ends. If the store does not tell at once, the next look does.
+    async fn note_stall(&self) {
+        let epoch = self.context.vault.last_read().map_or(0, |vault| vault.head().epoch);
+        self.stalled_at.set(Some((epoch, u64::MAX)));
+        let look = tokio::time::timeout(Duration::from_secs(3), self.is_stalled());
+        drop(self.shutdown.unless(look).await);
+    }
+
     /// Whether nobody has added to the vault's log since this agent has failed to. The lease shows
     /// no writer then, because its holder may fail in the same way.
+    #[holdfast_vault::boxed(?Send)]
     async fn is_stalled(&self) -> Result<bool, LogError> {
         let Some(earlier) = self.stalled_at.get() else { return Ok(false) };
         let vault = self.context.vault.current().await?;
