@@ -198,8 +198,10 @@ appliance: development-binary
 	HOLDFAST_BIN=$(TARGET)/debug/holdfast tests/compose.py
 
 sim:
-	SIM_FIRST=$(or $(SEED),1) SIM_COUNT=$(or $(SCHEDULES),5000) SIM_THREADS=$$(nproc) CARGO_PROFILE_DEV_OPT_LEVEL=2 \
-		$(CARGO) test --locked --target-dir $(TARGET)/sim -p holdfast-agent --test suite -- --nocapture sim::random
+	SIM_FIRST=$(or $(SEED),1) SIM_COUNT=$(or $(SCHEDULES),5000) SIM_THREADS=$$(nproc) \
+		$(CARGO) test --locked -p holdfast -p holdfast-agent --test suite -p holdfast-peers --example shared_crates \
+		--config profile.dev.package.holdfast-agent.opt-level=2 --config profile.dev.package.holdfast-agent.codegen-units=4 \
+		-- --nocapture sim::random
 
 soak:
 	tests/peers/build.sh etcd-3.6
