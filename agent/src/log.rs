@@ -105,7 +105,7 @@ struct Log<'a> {
     silent_epoch: Cell<u64>,
     /// An epoch that another process has continued in the vault, under this agent's numbers.
     forked_epoch: Sender<u64>,
-    /// The end of the vault's log, as long as it has not moved since this agent's term failed.
+    /// The end of the vault's log, while it has not moved since this agent gave up a takeover.
     stalled_at: Cell<Option<Place>>,
     /// Whether a backup was requested for what the last comparison of the members has found.
     has_asked_for_vote: Cell<bool>,
@@ -276,14 +276,7 @@ impl Log<'_> {
         while let Some(elected) = self.shutdown.unless(self.campaign(patience, &mut attempts)).await
         {
             let ended = match elected {
-                Ok(lease) => {
-                    let ended = self.term(lease, &mut attempts).await;
-                    self.stalled_at.set(None);
-                    if ended.is_err() {
-                        self.note_stall().await;
-                    }
-                    ended
-                }
+                Ok(lease) => self.term(lease, &mut attempts).await,
                 Err(error) => Err(error),
             };
             self.set_role(Role::Undecided);

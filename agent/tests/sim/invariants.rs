@@ -307,7 +307,8 @@ impl World<'_> {
         // Nothing brings back a lost part of the log, or a key that no running agent has had.
         if self.schedule.has_had_fault(now, |fault| matches!(fault, Fault::LostObject(..))) {
             status.retain(|problem| !problem.contains("cannot restore all of its window"));
-            if self.schedule.has_had_fault(now, |fault| fault.stops().is_some()) {
+            // A standby checks the wraps of its older keys only once a day.
+            if self.nodes.len() > 1 || self.schedule.has_had_fault(now, |it| it.stops().is_some()) {
                 status.retain(|problem| !problem.contains("wrapped keys for it are missing"));
             }
         }
