@@ -307,8 +307,9 @@ impl World<'_> {
         // Nothing brings back a lost part of the log, or a key that no running agent has had.
         if self.schedule.has_had_fault(now, |fault| matches!(fault, Fault::LostObject(..))) {
             status.retain(|problem| !problem.contains("cannot restore all of its window"));
-            // A standby checks the wraps of its older keys only once a day.
-            if self.nodes.len() > 1 || self.schedule.has_had_fault(now, |it| it.stops().is_some()) {
+            // The wraps of keys that an agent's next backup does not need are checked once a day.
+            let retires_keys = |fault: Fault| fault.stops().is_some() || fault == Fault::Restore;
+            if self.nodes.len() > 1 || self.schedule.has_had_fault(now, retires_keys) {
                 status.retain(|problem| !problem.contains("wrapped keys for it are missing"));
             }
         }

@@ -7,7 +7,7 @@ use crate::data::log::{Log, Place};
 use crate::proto::ObjectKind;
 use crate::store::{ObjectInfo, Store, StoreError};
 use futures::{StreamExt, TryStreamExt};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// That part, in both stores.
@@ -76,13 +76,17 @@ pub(super) async fn compare(
         chain.access().list_log(target, *epoch, numbers.clone())
     };
     let listings = futures::stream::iter(Vec::from_iter(unpacked.iter().map(list))).buffered(16);
-    let mut found =
-        Comparison { items: Vec::new(), present: listings.try_concat().await?, last: first };
-    for place in
-        unpacked.into_iter().flat_map(|(epoch, numbers)| numbers.map(move |number| (epoch, number)))
-    {
-        found.items.push(Item::sealed(names.log(place.0, place.1), log.size(place)));
-        found.last = if log.size(place).is_some() { place } else { found.last };
+    let listings: Vec<_> = listings.try_collect().await?;
+    let mut found = Comparison { items: Vec::new(), present: Vec::new(), last: first };
+    for ((epoch, numbers), present) in unpacked.iter().zip(listings) {
+        let places = numbers.clone().map(|number| (*epoch, number));
+        if !has_forked(chain, target, &log, places.clone(), &present).await? {
+            for place in places {
+                found.items.push(Item::sealed(names.log(place.0, place.1), log.size(place)));
+                found.last = if log.size(place).is_some() { place } else { found.last };
+            }
+        }
+        found.present.extend(present);
     }
     if earlier.commit > 0 {
         found.present.extend(present_packs(chain, target, earlier.commit).await?);
@@ -102,6 +106,35 @@ pub(super) async fn compare(
         }
     }
     Ok(found)
+}
+
+/// Whether these `places` would be copied, although the target has sound objects of its own there.
+/// A machine that has come back old writes those while the vault is away. Each version of the log
+/// is readable, but no mixture of them. Objects are linked, so the last common one tells.
+async fn has_forked(
+    chain: &Chain,
+    target: &Store,
+    log: &Log,
+    places: impl Iterator<Item = Place>,
+    present: &[ObjectInfo],
+) -> Result<bool, StoreError> {
+    let (access, names) = (chain.access(), chain.access().names());
+    let sizes =
+        present.iter().filter_map(|one| Some((names.parse_log(&one.name)?, one.size_bytes)));
+    let sizes = BTreeMap::from_iter(sizes);
+    let own = Vec::from_iter(places.filter(|place| log.size(*place).is_some()));
+    let differs = own.iter().any(|place| log.size(*place) != sizes.get(place).copied());
+    let Some(&place) = own.iter().rfind(|place| differs && sizes.contains_key(place)) else {
+        return Ok(false);
+    };
+    let name = names.log(place.0, place.1);
+    match futures::try_join!(access.store().get_sealed(&name), target.get_sealed(&name)) {
+        Ok((Some(own), Some(other))) => Ok(own != other
+            && access.open_log(place, own).await.is_ok()
+            && access.open_log(place, other).await.is_ok()),
+        Err(error) if !error.is_lost_or_unavailable() => Err(error),
+        _ => Ok(false),
+    }
 }
 
 /// The packs up to the `copied` commit, and those of the later ones that the target has.
