@@ -38,7 +38,6 @@ pub use take::MemberSnapshot;
 use crate::admission::Request;
 use crate::config::Config;
 use crate::context::Context;
-use crate::etcd::contested::Verdict;
 
 use crate::log::{LogLink, Role};
 use crate::report::metrics::Metrics;
@@ -110,8 +109,6 @@ pub struct BackupReport {
     pub warnings: Vec<String>,
     /// Why this snapshot is less than a whole backup. The alarms and warnings may repeat these.
     pub shortfalls: Vec<Shortfall>,
-    /// Verdicts on contested records, by revision.
-    pub verdicts: Vec<((i64, i64), Verdict)>,
     /// Objects that were missing while the backup stored its records. Their content was stored
     /// again.
     pub lost: Vec<ObjectId>,
@@ -299,12 +296,11 @@ impl<'a> Backup<'a> {
     /// The options for storing. `known` is the newest commit from before etcd was asked.
     fn options(&self, known: u64) -> SnapshotOptions {
         let zstd_level = self.config.vault.compression_level;
-        let verdicts = self.state.verdicts.iter();
         SnapshotOptions {
             segment: SegmentSettings { zstd_level, ..SegmentSettings::default() },
             known: Some(known),
             damaged: self.damaged(),
-            verdicts: verdicts.map(|one| ((one.main, one.sub), one.text.clone())).collect(),
+            verdicts: None,
             ..SnapshotOptions::default()
         }
     }

@@ -277,6 +277,7 @@ impl Backups {
             }
             Outcome::Covered { .. } => Ok(()),
             Outcome::Suspect { .. } => bail!("the member lacks most of the vault's keys"),
+            Outcome::Contested(_) => bail!("the member has other versions of the vault's records"),
             Outcome::Late { reason }
             | Outcome::Diverged { reason, .. }
             | Outcome::Unrelated { reason } => bail!(reason),

@@ -67,10 +67,10 @@ async fn contested_results(site: &Site) -> Vec<String> {
     let config = parse_encryption_config(&std::fs::read_to_string(site.keys()).unwrap()).unwrap();
     let providers = Providers::from_config(&config, Sealing::Required, &mut |_| panic!("no kms"));
     let store = Store::open(site.url(), StoreOptions::default()).unwrap();
-    let vault = Vault::open(store, VaultOptions::new(providers)).await.unwrap();
+    let mut vault = Vault::open(store, VaultOptions::new(providers)).await.unwrap();
     let number = vault.snapshots().last().unwrap().number;
-    let contested = vault.contested(number, 10).await.unwrap();
-    contested.into_iter().map(|record| record.verdict).collect()
+    let reader = vault.reader(number).await.unwrap();
+    reader.body().contested.iter().map(|record| record.verdict.clone()).collect()
 }
 
 #[tokio::test]
@@ -126,6 +126,8 @@ async fn a_restore_has_the_version_of_the_majority_although_the_vault_got_the_ot
     cluster.members[at].stop().await;
     let output = site.back_up().await.out;
     assert!(output.contains("2 of 3 members have the streamed version"), "{output}");
+    let contested = Vec::from_iter(site.snapshots().await.iter().map(|it| it["contested"] == true));
+    assert_eq!(contested, [false, false], "no snapshot mixes the two versions");
     assert_value_is_restored(&site, "restored").await;
 }
 
@@ -177,7 +179,8 @@ async fn member_with_two_urls_has_one_vote() {
     assert!(output.contains(&format!("taken from {own}")), "{output}");
     assert!(output.contains("no majority among 3 members"), "{output}");
     assert!(output.contains("differ, and there is no majority"), "{output}");
-    assert_eq!(contested_results(&site).await, [""], "the members are asked after the commit");
+    let verdicts = contested_results(&site).await;
+    assert!(matches!(&verdicts[..], [one] if one.starts_with("no majority")), "{verdicts:?}");
     let file = site.path("contested.db").display().to_string();
     let export = site.run(&site.on_vault(&["vault", "export", "--to", &file])).await;
     assert!(export.code == 3 && export.err.contains("had different data"), "{}", export.err);

@@ -8,12 +8,14 @@
 //! - A member has one vote, however many URLs it answers on. A member that cannot answer has none.
 //! - Without a majority nothing is decided.
 //! - Both versions are kept, whatever the verdict is.
+//! - The vote comes before the commit. After a rollback, the older version among the source's later
+//!   records would be a state that etcd never had.
 
 use crate::etcd::member::Choice;
 use holdfast_api::client::Member;
 use holdfast_api::etcdserverpb::{RangeRequest, RangeResponse};
 use holdfast_vault::format::Record;
-use holdfast_vault::snapshot::contested::{StoredVersions, Version};
+use holdfast_vault::snapshot::contested::StoredVersion;
 use prost::Message;
 use std::collections::BTreeSet;
 
@@ -35,7 +37,7 @@ pub enum MemberVersion {
 pub enum Side {
     /// The vault's older copy. The member that gave the stream is corrupt.
     Older,
-    /// The streamed one. The vault's older copy came from a corrupt member.
+    /// The streamed one. The vault's older copy came from a corrupt member, or was rolled back.
     Streamed,
     /// No majority.
     Undecided,
@@ -83,7 +85,8 @@ pub fn decide(source: &str, others: &[(String, MemberVersion)]) -> Verdict {
         ),
         Side::Streamed => format!(
             "{streamed} of {members} members have the streamed version: the one in earlier \
- snapshots came from a corrupt member. A new timeline has the right one"
+             snapshots came from a corrupt member, or etcd was rolled back. A new timeline has \
+             the present one"
         ),
         Side::Undecided => format!("no majority among {members} members"),
     };
@@ -122,7 +125,7 @@ pub(crate) async fn ask_voters(
     (members, silent): (&[Member], usize),
     source: &Choice,
     record: &Streamed,
-    stored: &StoredVersions,
+    stored: &StoredVersion,
     newest: i64,
 ) -> Verdict {
     let unreached = MemberVersion::NoAnswer("it cannot be reached".to_owned());
@@ -148,15 +151,14 @@ pub(crate) async fn ask_voters(
     decide(&source.endpoint, &others)
 }
 
-fn compare(value: &[u8], record: &Streamed, stored: &StoredVersions) -> MemberVersion {
+fn compare(value: &[u8], record: &Streamed, stored: &StoredVersion) -> MemberVersion {
     if value == record.value {
         return MemberVersion::Streamed;
     }
     let (main, sub) = record.revision;
-    match stored.which(&Record { main, sub, tombstone: false, value }) {
-        Some(Version::Restored) => MemberVersion::Older,
-        Some(Version::Contested) => MemberVersion::Streamed,
-        None => MemberVersion::Another,
+    match stored.equals(&Record { main, sub, tombstone: false, value }) {
+        true => MemberVersion::Older,
+        false => MemberVersion::Another,
     }
 }
 

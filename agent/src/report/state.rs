@@ -120,8 +120,6 @@ pub struct AgentState {
     /// The newest snapshot known to this agent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotMark>,
-    /// Verdicts on contested records, for the snapshots that have them.
-    pub verdicts: Vec<RecordVerdict>,
     /// Missing or damaged objects, until the chain no longer refers to them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub damaged: Vec<DamagedObject>,
@@ -313,21 +311,6 @@ impl std::fmt::Display for DrillFailure {
     }
 }
 
-/// The verdict on a contested record.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct RecordVerdict {
-    /// Main revision.
-    pub main: i64,
-    /// Sub revision.
-    pub sub: i64,
-    /// The decision, and which version each member has.
-    pub text: String,
-}
-
-/// The number of verdicts that are kept; the oldest are dropped first.
-const MOST_VERDICTS: usize = 1000;
-
 /// The number of observations that are kept; the oldest are dropped first.
 const MAX_OBSERVED: usize = 256;
 
@@ -474,16 +457,6 @@ impl AgentState {
             }
         }
         self.observed.truncate(MAX_OBSERVED);
-    }
-
-    /// Adds verdicts on contested records.
-    pub(crate) fn add_verdicts(&mut self, verdicts: impl Iterator<Item = RecordVerdict>) {
-        for verdict in verdicts {
-            self.verdicts.retain(|old| (old.main, old.sub) != (verdict.main, verdict.sub));
-            self.verdicts.push(verdict);
-        }
-        let excess = self.verdicts.len().saturating_sub(MOST_VERDICTS);
-        self.verdicts.drain(..excess);
     }
 
     /// The part that `cycle.rs` works with.

@@ -26,7 +26,7 @@ pub(super) fn lost_objects(summary: &Summary) -> Vec<ObjectId> {
 }
 
 /// The number of findings that are listed one by one.
-pub(super) const MOST_FINDINGS: usize = 10;
+const MOST_FINDINGS: usize = 10;
 
 /// Adds an alarm for each finding, and one if the HashKV differs. Gives whether the hash was equal.
 pub(super) async fn raise_alarms(
@@ -84,6 +84,7 @@ pub(super) fn committed_entry(
         Outcome::Suspect { number, .. } => {
             unrelated(format!("it has hardly any key of snapshot {number}"))
         }
+        Outcome::Contested(_) => unrelated("it has other versions of stored records".to_owned()),
         Outcome::Unrelated { reason } => unrelated(reason),
         Outcome::Diverged { fork, reason } => unrelated(format!(
             "{reason} (the histories are equal up to revision {fork}), and it does not fit as a \

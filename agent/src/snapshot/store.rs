@@ -2,23 +2,22 @@
 //! has another history, and collects the alarms. Every kind of source passes through here.
 
 use super::admission::Examined;
-use super::findings::{MOST_FINDINGS, committed_entry, lost_objects, raise_alarms};
+use super::findings::{committed_entry, lost_objects, raise_alarms};
 use super::shortfall::{Cause, Records};
 use super::{Backup, BackupError, BackupReport, MemberSnapshot, Stored};
 use crate::admission::{Cluster, Request};
-use crate::etcd::contested::{self, Side, Verdict};
-use crate::etcd::voters::Voters;
+use crate::etcd::contested::{self, Side};
 use crate::etcd::{failures, v2};
 use crate::report::problems::{Alarm, Kind};
 use holdfast_core::versions::too_old_warning;
 use holdfast_policies::clocks::Agreement;
 use holdfast_vault::Vault;
+use holdfast_vault::snapshot::contested::StoredVersion;
 use holdfast_vault::snapshot::{IfSuspect, Outcome, SnapshotError, SnapshotOptions, Summary};
+use std::collections::BTreeMap;
 
 const NO_QUORUM: &str = "the member had no quorum during the last backup, so the cluster may have \
                          newer data; list all members as endpoints, and back up again";
-
-type Verdicts = Vec<((i64, i64), Verdict)>;
 
 impl Backup<'_> {
     #[holdfast_vault::boxed(?Send)]
@@ -31,35 +30,18 @@ impl Backup<'_> {
         let options = SnapshotOptions { linearizable: taken.reached, ..options };
         let corrupt = taken.alarms.iter().map(|text| Alarm::new(Kind::CorruptCluster, text));
         let mut alarms = Vec::from_iter(corrupt);
-        let agreement = self.agreement().await?;
+        // The members are compared before anything is written.
+        self.agreement().await?;
         let mut examined = Examined::new(taken, self.processes(taken).await?);
         let write = self.write(vault, &mut examined, &options, &mut alarms);
         let outcome = self.timed("write", write).await?;
-        let (mut entry, mut summary) = committed_entry(vault, &taken.choice, outcome)?;
-        let (mut hash_equal, mut verdicts) = (None, Vec::new());
+        let (entry, summary) = committed_entry(vault, &taken.choice, outcome)?;
+        let mut hash_equal = None;
         let (first, lost) =
             (summary.as_ref().map(|one| one.number), summary.as_ref().map(lost_objects));
         if let Some(summary) = &summary {
             self.first_commit.get_or_init(|| summary.number);
             hash_equal = raise_alarms(taken, summary, &mut alarms).await;
-            verdicts = self.decide_contested(vault, (taken, &agreement.voters), summary).await;
-        }
-        for ((main, sub), verdict) in &verdicts {
-            let text = format!("record {main}.{sub} is contested: {}", verdict.text);
-            alarms.push(Alarm::new(Kind::ContestedRecord, text));
-        }
-        let has = |side| verdicts.iter().any(|(_, verdict)| verdict.side == side);
-        if has(Side::Older) {
-            self.member_failed(
-                &taken.choice,
-                "most members have another version of a record",
-                true,
-            );
-        } else if has(Side::Streamed) {
-            let granted = self.admit(vault, Request::Replace, Some(&mut examined)).await?;
-            let options = SnapshotOptions { new_timeline: granted.differs, ..options };
-            let outcome = vault.snapshot(taken.content.source(), &options).await?;
-            (entry, summary) = committed_entry(vault, &taken.choice, outcome)?;
         }
         alarms.extend(summary.as_ref().and_then(clock_alarm));
         let is_accepted = taken.linearizable && vault.fallback_of().is_none();
@@ -87,7 +69,6 @@ impl Backup<'_> {
             hash_equal,
             alarms,
             warnings: Vec::new(),
-            verdicts,
             lost: lost.unwrap_or_default(),
         };
         self.judge_source(taken, &mut report).await;
@@ -157,6 +138,10 @@ impl Backup<'_> {
             self.raise(vault, granted.doubt, alarms).await?;
             outcome = vault.snapshot(taken.content.source(), options).await?;
         }
+        if let Outcome::Contested(stored) = outcome {
+            let options = self.decide_contested(vault, examined, &stored, options, alarms).await?;
+            outcome = vault.snapshot(taken.content.source(), &options).await?;
+        }
         let (fork, reason) = match outcome {
             Outcome::Diverged { fork, reason } => (fork, reason),
             Outcome::Unrelated { reason } => (0, reason),
@@ -191,35 +176,50 @@ impl Backup<'_> {
         Ok(outcome)
     }
 
-    /// Asks the other members about the contested records.
+    /// Asks the other members about the contested records. Gives the options that store the
+    /// snapshot as the majority has decided.
+    #[holdfast_vault::boxed(?Send)]
     async fn decide_contested(
         &self,
-        vault: &Vault,
-        (taken, voters): (&MemberSnapshot, &Voters),
-        summary: &Summary,
-    ) -> Verdicts {
-        if !summary.entry.contested {
-            return Vec::new();
-        }
-        let stored = vault.contested(summary.number, MOST_FINDINGS).await.unwrap_or_else(|error| {
-            tracing::warn!(%error, "Cannot compare the versions of the contested records.");
-            Vec::new()
-        });
+        vault: &mut Vault,
+        examined: &mut Examined<'_>,
+        stored: &[StoredVersion],
+        options: &SnapshotOptions,
+        alarms: &mut Vec<Alarm>,
+    ) -> Result<SnapshotOptions, BackupError> {
+        let (taken, agreement) = (examined.taken, self.agreement().await?);
+        let voters = &agreement.voters;
         let reached = Vec::from_iter(voters.reached.iter().map(|voter| voter.member.clone()));
         // Without a quorum, only the configured endpoints are known.
         let members = match reached.is_empty() {
             true => (taken.client.members(), 0),
             false => (&reached[..], voters.failures.len()),
         };
-        let mut verdicts = Vec::new();
-        for versions in stored {
-            let Some(record) = taken.content.record(versions.revision) else { continue };
-            let (source, newest) = (&taken.choice, taken.revision);
-            let verdict = contested::ask_voters(members, source, &record, &versions, newest).await;
+        let (mut verdicts, mut sides) = (BTreeMap::new(), Vec::new());
+        for version in stored {
+            let Some(record) = taken.content.record(version.revision) else { continue };
+            let (source, newest, (main, sub)) = (&taken.choice, taken.revision, version.revision);
+            let verdict = contested::ask_voters(members, source, &record, version, newest).await;
             self.metrics.contested(verdict.side.label());
-            verdicts.push((versions.revision, verdict));
+            let text = format!("record {main}.{sub} is contested: {}", verdict.text);
+            alarms.push(Alarm::new(Kind::ContestedRecord, text));
+            verdicts.insert(version.revision, verdict.text);
+            sides.push(verdict.side);
         }
-        verdicts
+        let if_timeline = vault.head().timeline.as_ref().map(|it| it.timeline_id.clone());
+        let mut new_timeline = None;
+        if sides.contains(&Side::Older) {
+            let reason = "most members have another version of a record";
+            self.member_failed(&taken.choice, reason, true);
+        } else if sides.contains(&Side::Streamed) {
+            new_timeline = self.admit(vault, Request::Replace, Some(examined)).await?.differs;
+        }
+        Ok(SnapshotOptions {
+            verdicts: Some(verdicts),
+            new_timeline,
+            if_timeline,
+            ..options.clone()
+        })
     }
 }
 

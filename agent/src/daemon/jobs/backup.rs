@@ -5,13 +5,12 @@ use super::fallback_check::LaterBackup;
 use super::{BackupRequest, JobResult, Worker};
 use crate::config::sandbox;
 use crate::daemon::cycle::Ending;
-use crate::etcd::contested::Side;
 use crate::failure;
 use crate::log::Role;
 use crate::report::health::keeps_schedule;
 use crate::report::metrics::{gauge, seconds};
 use crate::report::problems::{Alarm, Kind};
-use crate::report::state::{RecordVerdict, SnapshotMark};
+use crate::report::state::SnapshotMark;
 use crate::snapshot::{Backup, BackupError, BackupReport, Cause, MemberSnapshot};
 use crate::stores::findings;
 use crate::vaults::damage::{self, DamagedObject};
@@ -193,12 +192,6 @@ impl Worker {
             revision: entry.revision,
             taken_ms: entry.taken_ms,
         });
-        let decided = report.verdicts.iter().filter(|(_, verdict)| verdict.side == Side::Older);
-        current.state.add_verdicts(decided.map(|((main, sub), verdict)| RecordVerdict {
-            main: *main,
-            sub: *sub,
-            text: verdict.text.clone(),
-        }));
         if report.whole && report.stored {
             current.state.last_whole_ms = now_ms;
         }

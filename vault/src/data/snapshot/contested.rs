@@ -1,92 +1,54 @@
-//! The stored versions of a contested record, and which of them equals a given record.
+//! The version of a contested record that the vault had first, and whether a given record equals it.
 //!
 //! Only indexes are opened, no record frames. A digest has 32 bits under the segment's own key, so
 //! two different records match with a probability of 2^-32.
 
+use super::SnapshotError;
 use super::base::read_index;
-use super::{SnapshotError, read_body};
-use crate::chain::Chain;
-use crate::data::vault::Vault;
+use crate::chain::access::Access;
 use crate::format::{Record, SegmentIndex};
 use crate::proto::{Contested, Rev, SegmentRef};
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-/// One of the two stored versions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Version {
-    /// The version that a restore uses.
-    Restored,
-    /// The version that is kept beside it.
-    Contested,
-}
+/// The most records of one snapshot for which a verdict is asked.
+const MOST_VERDICTS: usize = 10;
 
-/// The stored versions of one record.
+/// The version of a record that a restore uses.
 #[derive(Debug, Clone)]
-pub struct StoredVersions {
+pub struct StoredVersion {
     /// Main and sub revision.
     pub revision: (i64, i64),
-    /// The result of asking the other members, if it was recorded.
-    pub verdict: String,
-    restored: std::sync::Arc<SegmentIndex>,
-    contested: std::sync::Arc<SegmentIndex>,
+    index: Arc<SegmentIndex>,
 }
 
-impl StoredVersions {
-    /// Which version this record is; `None`: neither.
-    pub fn which(&self, record: &Record<'_>) -> Option<Version> {
-        let is = |index: &SegmentIndex| {
-            let digest = index.digest(record);
-            index.records().any(|stored| {
-                stored.revision() == self.revision
-                    && stored.tombstone == record.tombstone
-                    && stored.value_len as usize == record.value.len()
-                    && stored.digest == digest
-            })
-        };
-        if is(&self.restored) {
-            Some(Version::Restored)
-        } else {
-            is(&self.contested).then_some(Version::Contested)
-        }
+impl StoredVersion {
+    /// Whether this record is that version.
+    pub fn equals(&self, record: &Record<'_>) -> bool {
+        let digest = self.index.digest(record);
+        self.index.records().any(|stored| {
+            stored.revision() == self.revision
+                && stored.tombstone == record.tombstone
+                && stored.value_len as usize == record.value.len()
+                && stored.digest == digest
+        })
     }
 }
 
-impl Vault {
-    /// The contested records of a snapshot, at most `limit`.
-    pub async fn contested(
-        &self,
-        number: u64,
-        limit: usize,
-    ) -> Result<Vec<StoredVersions>, SnapshotError> {
-        versions(self.chain(), number, limit).await
-    }
-}
-
-async fn versions(
-    chain: &Chain,
-    number: u64,
-    limit: usize,
-) -> Result<Vec<StoredVersions>, SnapshotError> {
-    let entry = chain.catalogue().get(number).cloned();
-    let entry = entry.ok_or(SnapshotError::NoSnapshot { number, was_there: false })?;
-    let body = read_body(chain, &entry).await?.body;
-    let mut indexes: BTreeMap<Bytes, std::sync::Arc<SegmentIndex>> = BTreeMap::new();
-    let mut found = Vec::new();
-    for record in body.contested.iter().take(limit) {
-        for id in [&record.live_segment_id, &record.contested_segment_id] {
-            if !indexes.contains_key(id) {
-                let segment = segment_of(&body.segments, id)?;
-                let index = read_index(chain.access(), segment).await?;
-                indexes.insert(id.clone(), index.into());
-            }
+/// The stored versions of the first `contested` records, which are in these `segments`.
+pub(super) async fn versions(
+    access: &Access,
+    segments: &[SegmentRef],
+    contested: &[Contested],
+) -> Result<Vec<StoredVersion>, SnapshotError> {
+    let (mut indexes, mut found) = (BTreeMap::<_, Arc<SegmentIndex>>::new(), Vec::new());
+    for record in contested.iter().take(MOST_VERDICTS) {
+        let id = &record.live_segment_id;
+        if !indexes.contains_key(id) {
+            indexes.insert(id, read_index(access, segment_of(segments, id)?).await?.into());
         }
-        found.push(StoredVersions {
-            revision: rev(record),
-            verdict: record.verdict.clone(),
-            restored: indexes[&record.live_segment_id].clone(),
-            contested: indexes[&record.contested_segment_id].clone(),
-        });
+        found.push(StoredVersion { revision: rev(record), index: indexes[id].clone() });
     }
     Ok(found)
 }

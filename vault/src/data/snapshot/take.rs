@@ -19,7 +19,7 @@ use super::history::{self, BaseFacts, HistoryMatch, SourceFacts};
 use super::source::Source;
 use super::uploads::{Uploaded, recheck};
 use super::walk::{BaseSegment, Finding, Mode, Rev, Walk, WalkResult};
-use super::{SnapshotError, base, body};
+use super::{SnapshotError, base, body, contested};
 use crate::chain::access::AccessError;
 use crate::chain::writer::WriterKeys;
 use crate::chain::{Chain, ChainError, Operation};
@@ -205,7 +205,12 @@ async fn prepare(
     source.finish(&result, &mut facts)?;
     let done = task.builders.done();
     let mut prepared = assemble(base, done, result, facts)?;
-    super::contested::record(&mut prepared.contested, &options.verdicts);
+    if let Some(verdicts) = &options.verdicts {
+        contested::record(&mut prepared.contested, verdicts);
+    } else if !prepared.contested.is_empty() {
+        let stored = contested::versions(&access, &prepared.segments, &prepared.contested).await?;
+        return Ok((Err(Outcome::Contested(stored)), source));
+    }
     prepared.uploaded = uploaded;
     prepared.uploaded.append(&mut buckets.uploaded);
     prepared.added.append(&mut buckets.added);

@@ -1,5 +1,6 @@
 //! The options of taking a snapshot, and its outcome.
 
+use crate::data::snapshot::contested::StoredVersion;
 use crate::data::snapshot::history::SourceFacts;
 use crate::data::snapshot::uploads::Uploaded;
 use crate::data::snapshot::walk::Finding;
@@ -37,8 +38,8 @@ pub struct SnapshotOptions {
     /// What happens to a source that may have lost its data.
     pub if_suspect: IfSuspect,
     /// What the other members answered about contested records, by revision. It is recorded in the
-    /// body.
-    pub verdicts: BTreeMap<(i64, i64), String>,
+    /// body. `None`: they have yet to be asked, so such records give [`Outcome::Contested`].
+    pub verdicts: Option<BTreeMap<(i64, i64), String>>,
     /// Whether to run long computations on the caller's thread: for simulations with one thread.
     pub inline: bool,
     /// How often to try again if another writer commits first.
@@ -68,7 +69,7 @@ impl Default for SnapshotOptions {
             claim: None,
             left_log: None,
             if_suspect: IfSuspect::Commit,
-            verdicts: BTreeMap::new(),
+            verdicts: Some(BTreeMap::new()),
             inline: false,
             repeats: 3,
         }
@@ -106,6 +107,9 @@ pub enum Outcome {
         /// Its revision.
         revision: i64,
     },
+    /// The source has other versions of these records. Ask the other members which are right, since
+    /// a snapshot in this timeline keeps the stored ones.
+    Contested(Vec<StoredVersion>),
     /// The source is another cluster. It was refused.
     Unrelated {
         /// Why.
