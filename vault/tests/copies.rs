@@ -107,3 +107,25 @@ async fn a_branch_and_another_vault_are_left_alone() {
         Err(CopyError::OtherVault(_))
     ));
 }
+
+#[tokio::test]
+async fn another_version_of_an_epoch_stays_and_is_reported_if_it_ends_earlier() {
+    for (through, shorter) in [(8, vec![1]), (9, vec![])] {
+        let ((mut vault, etcd), replica) = (started(&memory(), 4).await, memory());
+        let mut writer = begin(&mut vault, 5).await.unwrap();
+        append(&vault, &mut writer, &etcd, 6).await.unwrap();
+        mirror(&mut vault, &replica).await;
+        let copy = sound(&replica).await;
+        let mut other = copy.resume_epoch(writer.last().clone()).await.unwrap();
+        append(&copy, &mut other, &etcd, through).await.unwrap();
+        for revision in [7, 9] {
+            append(&vault, &mut writer, &etcd, revision).await.unwrap();
+        }
+        for mode in [CopyMode::Mirror, CopyMode::Heal] {
+            let report = vault.copy_to(&over(replica.clone()), mode).await.unwrap();
+            assert_eq!(report.shorter_epochs, shorter);
+            let restored = follow(&sound(&replica).await, Until::End).await.1;
+            assert_eq!(restored, between(&etcd, 5, through));
+        }
+    }
+}

@@ -112,6 +112,13 @@ fn print_shortfalls(report: &CopyReport, outcome: &Outcome) {
         let text = format!("{name} in the copy, so its log objects stay there; use --heal");
         super::print_damage(text, outcome);
     }
+    for epoch in &report.shorter_epochs {
+        let text = format!(
+            "the copy has its own version of epoch {epoch} of the revision log, and may lack that \
+             epoch's last revisions. To get them, copy to an empty place"
+        );
+        outcome.add(Kind::LogForked, text);
+    }
     if let Some(denied) = &report.denied {
         outcome.add(Kind::CopyHasMore, format!("pruned objects stay in the copy: {denied}"));
     }

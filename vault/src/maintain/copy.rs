@@ -53,6 +53,9 @@ pub struct CopyReport {
     pub denied: Option<StoreError>,
     /// The packs that are damaged in the target, or differ from its log objects.
     pub unsound_packs: Vec<String>,
+    /// The epochs of the log that were left out, because the target has a version of its own, and
+    /// that may end at an earlier revision.
+    pub shorter_epochs: Vec<u64>,
     /// Where the next copy can go on.
     pub mark: CopyMark,
 }
@@ -152,7 +155,8 @@ impl Vault {
                 .map(|sizes| (objects(chain, &sizes), commits(chain, &sizes)))?,
         };
         let mark = CopyMark { commit: chain.head().number, log: log.last };
-        let mut report = CopyReport { mark, ..CopyReport::default() };
+        let shorter_epochs = std::mem::take(&mut log.shorter);
+        let mut report = CopyReport { mark, shorter_epochs, ..CopyReport::default() };
         let needed = thinned::newly_needed(chain, target, &listed).await?;
         let is_doubted = |name: &String| {
             mode == CopyMode::Heal || doubted.contains(name) || needed.contains(name)
@@ -217,7 +221,12 @@ pub async fn newest_may_need(chain: &Chain, lost: &[String]) -> bool {
     // No verdict depends on these, and their loss would hold up a replica for over a year.
     let older = chain.reports().into_keys().rev().skip(crate::data::reports::RECENT);
     let older = Vec::from_iter(older.map(|(_, id)| names.object(ObjectKind::Report, id)));
-    let lost = &Vec::from_iter(lost.iter().filter(|name| !older.contains(name)).cloned());
+    // A chain is read from its ledger on.
+    let first = chain.head().ledger.as_ref().map_or(0, |ledger| ledger.number);
+    let is_old = |name: &String| {
+        older.contains(name) || names.parse_commit(name).is_some_and(|(_, number)| number < first)
+    };
+    let lost = &Vec::from_iter(lost.iter().filter(|name| !is_old(name)).cloned());
     if lost.is_empty() {
         return false;
     }

@@ -18,6 +18,8 @@ pub(super) struct Comparison {
     pub(super) present: Vec<ObjectInfo>,
     /// The last of the items that the source has.
     pub(super) last: Place,
+    /// The epochs of which the target has another version that may end earlier.
+    pub(super) shorter: Vec<u64>,
 }
 
 impl Comparison {
@@ -77,10 +79,15 @@ pub(super) async fn compare(
     };
     let listings = futures::stream::iter(Vec::from_iter(unpacked.iter().map(list))).buffered(16);
     let listings: Vec<_> = listings.try_collect().await?;
-    let mut found = Comparison { items: Vec::new(), present: Vec::new(), last: first };
+    let mut found =
+        Comparison { items: Vec::new(), present: Vec::new(), last: first, shorter: Vec::new() };
     for ((epoch, numbers), present) in unpacked.iter().zip(listings) {
         let places = numbers.clone().map(|number| (*epoch, number));
-        if !has_forked(chain, target, &log, places.clone(), &present).await? {
+        if has_forked(chain, target, &log, places.clone(), &present).await? {
+            let own = last_revision(chain, chain.access().store(), *epoch, numbers.start).await?;
+            let other = last_revision(chain, target, *epoch, numbers.start).await?;
+            found.shorter.extend(own.is_none_or(|own| other < Some(own)).then_some(*epoch));
+        } else {
             for place in places {
                 found.items.push(Item::sealed(names.log(place.0, place.1), log.size(place)));
                 found.last = if log.size(place).is_some() { place } else { found.last };
@@ -129,12 +136,32 @@ async fn has_forked(
     };
     let name = names.log(place.0, place.1);
     match futures::try_join!(access.store().get_sealed(&name), target.get_sealed(&name)) {
-        Ok((Some(own), Some(other))) => Ok(own != other
-            && access.open_log(place, own).await.is_ok()
-            && access.open_log(place, other).await.is_ok()),
+        Ok((Some(own), Some(other))) => {
+            // An object whose key does not open may be sound.
+            let is_damaged =
+                async |bytes| access.open_log(place, bytes).await.is_err_and(|it| it.is_loss());
+            Ok(own != other && !is_damaged(own).await && !is_damaged(other).await)
+        }
         Err(error) if !error.is_lost_or_unavailable() => Err(error),
         _ => Ok(false),
     }
+}
+
+/// The revision at which an epoch ends in a store, from its `first` object on; `None`: unknown.
+async fn last_revision(
+    chain: &Chain,
+    store: &Store,
+    epoch: u64,
+    first: u64,
+) -> Result<Option<i64>, StoreError> {
+    let access = chain.access();
+    let listed = access.list_log(store, epoch, first..u64::MAX).await?;
+    let read = async {
+        let name = &listed.last()?.name;
+        let (place, bytes) = (access.names().parse_log(name)?, store.get_sealed(name).await.ok()??);
+        Some(access.open_log(place, bytes).await.ok()?.position.through_revision)
+    };
+    Ok(read.await)
 }
 
 /// The packs up to the `copied` commit, and those of the later ones that the target has.
