@@ -30,6 +30,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 /// The folder of all clusters (docs/internals/format.md).
 const CLUSTERS: &str = "c";
+/// The folder of the marks of their fallback chains.
+const FALLBACKS: &str = "relief";
 
 /// The most folders that one write creates.
 const MAX_FOLDERS: u32 = 16;
@@ -94,7 +96,7 @@ fn has_vault(folder: &Path) -> bool {
 }
 
 fn is_of_cluster(location: &Name) -> bool {
-    location.prefix_matches(&Name::from(CLUSTERS))
+    [CLUSTERS, FALLBACKS].iter().any(|folder| location.prefix_matches(&Name::from(*folder)))
 }
 
 impl std::fmt::Display for Directory {
@@ -402,7 +404,7 @@ mod tests {
         let store =
             Store::with_backend(Arc::new(directory), "file:///there", StoreOptions::default());
         let put = |name: &'static str| store.put(name, Bytes::from_static(b"x"));
-        for name in ["c/1/status", ROOT_NAME] {
+        for name in ["c/1/status", "relief/1/2", ROOT_NAME] {
             let error = put(name).await.unwrap_err();
             assert!(error.to_string().contains("is it mounted?"), "{error}");
         }
