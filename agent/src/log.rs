@@ -105,8 +105,6 @@ struct Log<'a> {
     silent_epoch: Cell<u64>,
     /// An epoch that another process has continued in the vault, under this agent's numbers.
     forked_epoch: Sender<u64>,
-    /// The end of the vault's log, while it has not moved since this agent gave up a takeover.
-    stalled_at: Cell<Option<Place>>,
     /// Whether a backup was requested for what the last comparison of the members has found.
     has_asked_for_vote: Cell<bool>,
     /// The epoch that this agent writes, if the vault packs its log.
@@ -146,7 +144,6 @@ async fn write(
         pace: RefCell::new(pacing::Pace::new(Instant::now().into_std())),
         silent_epoch: Cell::default(),
         forked_epoch: Sender::default(),
-        stalled_at: Cell::default(),
         has_asked_for_vote: Cell::default(),
         bundled_epoch: RefCell::default(),
         spool: Arc::new(spool),
@@ -336,39 +333,19 @@ impl Log<'_> {
                     attempts.failed(UNCHECKED).await;
                     continue;
                 }
-                None if self.is_elected(&lease, &mut owner.current().await?).await? => {
+                None if self.is_elected(&lease, &mut owner.current().await?, attempts).await? => {
                     return Ok(lease);
-                }
-                _ if self.is_stalled().await? => {
-                    tokio::time::sleep(self.context.config.timings.chain_poll / 10).await;
-                    continue;
                 }
                 None => {}
                 Some(_) => self.set_role(Role::Standby),
             }
-            attempts.succeeded();
+            // The holder of the lease may fail in the same way as this agent.
+            let complete_at = *self.link.complete_at.borrow();
+            if attempts.since().is_none_or(|since| complete_at > Some(since)) {
+                attempts.succeeded();
+            }
             tokio::time::sleep(election::ASK_EVERY).await;
         }
-    }
-
-    /// Notes where the vault's log ends. If the store does not tell at once, the next look does.
-    async fn note_stall(&self) {
-        let epoch = self.context.vault.last_read().map_or(0, |vault| vault.head().epoch);
-        self.stalled_at.set(Some((epoch, u64::MAX)));
-        let look = tokio::time::timeout(Duration::from_secs(3), self.is_stalled());
-        drop(self.shutdown.unless(look).await);
-    }
-
-    /// Whether nobody has added to the vault's log since this agent has failed to. The lease shows
-    /// no writer then, because its holder may fail in the same way.
-    #[holdfast_vault::boxed(?Send)]
-    async fn is_stalled(&self) -> Result<bool, LogError> {
-        let Some(earlier) = self.stalled_at.get() else { return Ok(false) };
-        let vault = self.context.vault.current().await?;
-        let log = holdfast_vault::log::Log::list_ends_for_newest(vault.chain()).await?;
-        let end = log.runs().last().map_or((0, 0), |run| (run.epoch(), run.numbers.end));
-        self.stalled_at.set((end <= earlier).then_some(end));
-        Ok(end <= earlier)
     }
 
     /// Raises an alarm, and has the whole database read.

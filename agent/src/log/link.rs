@@ -19,7 +19,7 @@ pub struct LogLink {
     pub(super) incident: Sender<Option<Incident>>,
     /// The newest log object that this agent has stored, and its last revision.
     pub(crate) stored_place: Sender<Option<(Place, i64)>>,
-    /// The moment up to which the stored log has all writes.
+    /// The moment up to which the stored log has all writes, whichever agent has stored them.
     pub(super) complete_at: Sender<Option<Instant>>,
     /// Whether the vault's store has not taken the log for a while.
     pub(super) is_store_away: Sender<bool>,

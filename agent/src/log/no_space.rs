@@ -9,6 +9,7 @@ use super::signs::Proof;
 use super::{Log, LogError, Role, copy, rival};
 use crate::admission::{Cluster, MAY_BE_COPY, has_other_writer};
 use crate::etcd::continuity::{Continuity, HistoryEnd};
+use crate::report::attempts::Attempts;
 use crate::report::problems::Kind;
 use holdfast_vault::{Vault, log};
 
@@ -19,6 +20,7 @@ impl Log<'_> {
         &self,
         lease: &Lease,
         vault: &mut Vault,
+        takeover: &mut Attempts<'_>,
     ) -> Result<bool, LogError> {
         let answer = lease.request().await?;
         if answer != Grant::NoSpace
@@ -27,12 +29,17 @@ impl Log<'_> {
             return Ok(answer != Grant::Taken);
         }
         self.set_role(Role::Undecided);
-        let result = self.wait_for_silence(lease, vault).await;
+        let result = self.wait_for_silence(lease, vault, takeover).await;
         self.link.has_writer_without_lease.send_replace(false);
         result
     }
 
-    async fn wait_for_silence(&self, lease: &Lease, vault: &mut Vault) -> Result<bool, LogError> {
+    async fn wait_for_silence(
+        &self,
+        lease: &Lease,
+        vault: &mut Vault,
+        takeover: &mut Attempts<'_>,
+    ) -> Result<bool, LogError> {
         // A revision of this cluster that the log lacked, and the writer's sign of life since. A
         // writer that has kept its pace and still lacks that revision follows another cluster.
         let mut lacked = None::<(i64, String)>;
@@ -74,6 +81,9 @@ impl Log<'_> {
             if sign.is_none() && vault.head().epoch == epoch && !may_be_copy {
                 self.silent_epoch.set(epoch);
                 return Ok(true);
+            }
+            if sign.is_some() {
+                takeover.succeeded();
             }
             lacked = missing.zip(sign);
             tracing::debug!("Another agent writes the revision log during NOSPACE.");

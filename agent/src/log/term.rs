@@ -51,7 +51,6 @@ impl Log<'_> {
             Some(Ok(Some(recorder))) => recorder,
             other => {
                 lease.resign().await;
-                self.note_stall().await;
                 return other.transpose().map(drop);
             }
         };

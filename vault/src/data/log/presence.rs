@@ -32,7 +32,7 @@ impl Log {
     }
 
     /// Lists all objects from a place on. Earlier epochs are left out.
-    pub(crate) async fn list_from(chain: &Chain, first: Place) -> Result<Log, ChainError> {
+    pub async fn list_from(chain: &Chain, first: Place) -> Result<Log, ChainError> {
         let log = Log::listed(chain, Extent::From(first)).await?;
         for run in log.runs() {
             let start = if run.epoch() == first.0 { first.1 } else { 0 };
