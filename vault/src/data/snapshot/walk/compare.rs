@@ -39,7 +39,7 @@ impl Walk {
         if !self.segments[segment].live.contains(entry.ordinal) {
             return;
         }
-        self.count_common(entry.rev, entry.tombstone);
+        self.count_common(entry.rev);
         self.keep_live(segment, entry.ordinal, entry.length);
         self.count(entry.tombstone, entry.length);
     }
@@ -59,13 +59,10 @@ impl Walk {
         found
     }
 
-    fn count_common(&mut self, rev: Rev, is_tombstone: bool) {
-        let counts = &mut self.result.counts;
-        counts.common += 1;
-        // A deletion has no value, so it is equal whenever clients repeat it after a rollback.
-        if !is_tombstone || counts.changed == 0 {
-            counts.highest_common = counts.highest_common.max(rev.0);
-        }
+    fn count_common(&mut self, rev: Rev) {
+        self.result.counts.common += 1;
+        let highest = &mut self.result.counts.highest_common;
+        *highest = (*highest).max(rev.0);
     }
 
     fn add_missing(&mut self, place: usize, entry: &BaseEntry) {
@@ -135,7 +132,7 @@ impl Walk {
         emit: &mut E,
     ) -> Result<(), E::Error> {
         let segment = self.open[place].segment;
-        self.count_common(record.rev(), record.tombstone);
+        self.count_common(record.rev());
         self.count_record(record);
         if let Some(group) = self.segments[segment].copy_group {
             return emit.emit(Target::Copied(group), record);

@@ -270,19 +270,6 @@ fn both_versions_of_a_changed_record_are_kept() {
 }
 
 #[test]
-fn an_equal_deletion_after_a_changed_record_shows_no_shared_history() {
-    let (mut etcd, base) = three();
-    etcd.write(1, true);
-    let (result, sink) = walk(&base, &[], &etcd.alive(), same(&etcd, 3));
-    let (base, mut source) = (after(&base, &result, sink, &mut 9), etcd.alive());
-    let highest =
-        |source: &[Plain]| walk(&base, &[], source, same(&etcd, 4)).0.counts.highest_common;
-    assert_eq!(highest(&source), 4);
-    source[2].value[0] ^= 1;
-    assert_eq!(highest(&source), 2);
-}
-
-#[test]
 fn an_old_record_that_reappears_is_reported() {
     let (mut etcd, base) = three();
     etcd.write(1, false);
