@@ -110,7 +110,7 @@ async fn a_branch_and_another_vault_are_left_alone() {
 
 #[tokio::test]
 async fn another_version_of_an_epoch_stays_and_is_reported_if_it_ends_earlier() {
-    for (through, shorter) in [(8, vec![1]), (9, vec![])] {
+    for (through, is_shorter) in [(8, true), (9, false)] {
         let ((mut vault, etcd), replica) = (started(&memory(), 4).await, memory());
         let mut writer = begin(&mut vault, 5).await.unwrap();
         append(&vault, &mut writer, &etcd, 6).await.unwrap();
@@ -123,7 +123,10 @@ async fn another_version_of_an_epoch_stays_and_is_reported_if_it_ends_earlier() 
         }
         for mode in [CopyMode::Mirror, CopyMode::Heal] {
             let report = vault.copy_to(&over(replica.clone()), mode).await.unwrap();
-            assert_eq!(report.shorter_epochs, shorter);
+            assert_eq!(
+                report.shorter_epochs,
+                Vec::from_iter(is_shorter.then_some(writer.last().epoch))
+            );
             let restored = follow(&sound(&replica).await, Until::End).await.1;
             assert_eq!(restored, between(&etcd, 5, through));
         }

@@ -1,4 +1,4 @@
-//! The version of a contested record that the vault had first, and whether a given record equals it.
+//! The version of a contested record that the vault had first, for comparing others with it.
 //!
 //! Only indexes are opened, no record frames. A digest has 32 bits under the segment's own key, so
 //! two different records match with a probability of 2^-32.

@@ -83,7 +83,7 @@ pub(super) async fn compare(
         Comparison { items: Vec::new(), present: Vec::new(), last: first, shorter: Vec::new() };
     for ((epoch, numbers), present) in unpacked.iter().zip(listings) {
         let places = numbers.clone().map(|number| (*epoch, number));
-        if has_forked(chain, target, &log, places.clone(), &present).await? {
+        if has_forked(chain, target, &log, (places.clone(), &present), earlier.commit == 0).await? {
             let own = last_revision(chain, chain.access().store(), *epoch, numbers.start).await?;
             let other = last_revision(chain, target, *epoch, numbers.start).await?;
             found.shorter.extend(own.is_none_or(|own| other < Some(own)).then_some(*epoch));
@@ -115,22 +115,24 @@ pub(super) async fn compare(
     Ok(found)
 }
 
-/// Whether these `places` would be copied, although the target has sound objects of its own there.
+/// Whether the target has sound objects of its own at these `places`.
 /// A machine that has come back old writes those while the vault is away. Each version of the log
-/// is readable, but no mixture of them. Objects are linked, so the last common one tells.
+/// is readable, but no mixture of them. Objects are linked, so the last common one tells. It is
+/// read only if a length differs, unless the comparison `is_thorough`.
 async fn has_forked(
     chain: &Chain,
     target: &Store,
     log: &Log,
-    places: impl Iterator<Item = Place>,
-    present: &[ObjectInfo],
+    (places, present): (impl Iterator<Item = Place>, &[ObjectInfo]),
+    is_thorough: bool,
 ) -> Result<bool, StoreError> {
     let (access, names) = (chain.access(), chain.access().names());
     let sizes =
         present.iter().filter_map(|one| Some((names.parse_log(&one.name)?, one.size_bytes)));
     let sizes = BTreeMap::from_iter(sizes);
     let own = Vec::from_iter(places.filter(|place| log.size(*place).is_some()));
-    let differs = own.iter().any(|place| log.size(*place) != sizes.get(place).copied());
+    let differs =
+        is_thorough || own.iter().any(|place| log.size(*place) != sizes.get(place).copied());
     let Some(&place) = own.iter().rfind(|place| differs && sizes.contains_key(place)) else {
         return Ok(false);
     };
