@@ -1,7 +1,7 @@
 //! Selects the state for a restore, an export or a recovery, and says what may hold a newer one.
 
 use super::access::VaultPlace;
-use super::point::PointArguments;
+use super::point::{PointArguments, with_contest_named};
 use super::{failure, replicas};
 use futures::future::OptionFuture;
 use holdfast_agent::log::last_spooled_revision;
@@ -17,9 +17,6 @@ use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::restorable::RecoveryPoint;
 use std::path::Path;
 use std::time::Duration;
-
-const CONTESTED: &str = "members had different data in some records of this snapshot; it has the \
-    version that was backed up first";
 
 /// The pauses between the looks at a vault whose next log object may be on its way.
 const PAUSES_MS: [u64; 5] = [0, 100, 300, 600, 1000];
@@ -56,9 +53,7 @@ pub(super) async fn select_among(
     let state = selected.peek();
     let answers = Vec::from_iter(which.names_base_of(state).then_some(Answer::Snapshot));
     let users = users::doubt(chain, state).await.map(|doubt| doubt.answered_by(&answers));
-    let is_contested = chain.catalogue().get(state.number).is_some_and(|entry| entry.contested);
-    let contested = is_contested.then(|| Caveat::new(Kind::RecordsContested, CONTESTED));
-    Ok((selected.with(users).with(contested), newer))
+    Ok((selected.with(users), newer))
 }
 
 /// Another store, or an earlier version of this one, may have what a selection has not found.
@@ -87,7 +82,7 @@ async fn compare(
         catch_up(vault, &mut collected).await;
         let (caveats, mut newer) = newer(&collected, true);
         newer.extend(place.rollback.get().cloned());
-        return Ok((collected.state.selected.with(caveats), newer));
+        return Ok((with_contest_named(collected.state.selected.with(caveats), vault), newer));
     }
     let has_others = !others.is_empty() || state_directory.is_some();
     let looking = (has_others && which.may_reach_beyond())

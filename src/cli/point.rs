@@ -221,6 +221,10 @@ impl PointArguments {
 
     /// Like [`PointArguments::select`], but a snapshot that lacks records gives way to a whole one.
     pub(super) async fn select_whole(&self, vault: &Vault) -> anyhow::Result<Noted<Selected>> {
+        Ok(with_contest_named(self.prefer_whole(vault).await?, vault))
+    }
+
+    async fn prefer_whole(&self, vault: &Vault) -> anyhow::Result<Noted<Selected>> {
         let chosen = self.select(vault.chain()).await?;
         if !self.is_default() {
             let whole = prefer_whole(vault, chosen, !self.names_snapshot()).await?;
@@ -264,6 +268,15 @@ impl PointArguments {
             .then(|| Caveat::new(Kind::OtherTimeline, EARLIER_HISTORY));
         Ok(selected.with(earlier).answered_by(&self.answers()))
     }
+}
+
+/// Adds the caveat of a state whose snapshot has contested records.
+pub(super) fn with_contest_named(selected: Noted<Selected>, vault: &Vault) -> Noted<Selected> {
+    const TEXT: &str = "members had different data in some records of this snapshot; it has the \
+                        version that was backed up first";
+    let entry = vault.chain().catalogue().get(selected.peek().number);
+    let contested = entry.filter(|entry| entry.contested);
+    selected.with(contested.map(|_| Caveat::new(Kind::RecordsContested, TEXT)))
 }
 
 /// Hands the caveats of a state over, and names the flag that would answer them.

@@ -184,6 +184,8 @@ async fn member_with_two_urls_has_one_vote() {
     let file = site.path("contested.db").display().to_string();
     let export = site.run(&site.on_vault(&["vault", "export", "--to", &file])).await;
     assert!(export.code == 3 && export.err.contains("had different data"), "{}", export.err);
+    let get = site.run(&site.on_vault(&["get", "/registry/pods/a"])).await;
+    assert!(get.code == 3 && get.err.contains("had different data"), "{}", get.err);
     assert_eq!(
         site.succeed(&["get", "/registry/pods/a", "--file", &file]).await.out.as_bytes(),
         VALUE
