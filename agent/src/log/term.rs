@@ -10,6 +10,7 @@ use crate::admission::{
     Admission, Cluster, Facts, Question, Refusal, Request, Wait, admit, has_other_writer,
 };
 use crate::etcd::continuity::{Continuity, HistoryEnd};
+use crate::etcd::scrape::Scrape;
 use crate::report::attempts::Attempts;
 use crate::report::problems::Kind;
 use crate::report::state::ClusterMark;
@@ -145,6 +146,8 @@ impl Log<'_> {
         }
         let from_snapshot = LogObject { unbroken_after: latest.revision, ..LogObject::default() };
         let start = last.map_or(from_snapshot, |last| last.message.clone());
+        let has_restarted = end.revision > latest.revision
+            && self.started_ms(&lease.client).await.is_some_and(|ms| ms + 1000 > start.sealed_ms);
         let policy = self.context.policy(vault.chain()).await.map_err(ChainError::from)?;
         let new = NewEpoch {
             timeline_id: latest.timeline_id,
@@ -165,9 +168,21 @@ impl Log<'_> {
             self.report(Incident::until(start.unbroken_after, text));
         }
         self.catch_up(latest.taken_ms);
+        // After a rollback the last records may be equal, and only an audit compares all others.
+        if has_restarted {
+            self.ask_for_backup();
+        }
         self.link.stored.send_replace(new.after_revision);
         self.context.metrics.log.revision.set(new.after_revision);
         Ok(Some(Recorder::new(self, writer, &start, end)))
+    }
+
+    /// When the member that serves this agent has started, if it tells that. The time may be a
+    /// second early.
+    #[holdfast_vault::boxed(?Send)]
+    async fn started_ms(&self, client: &Client) -> Option<i64> {
+        let (member, header) = client.serving().await.ok()?;
+        Scrape::start_time(&self.context.config.etcd, member.endpoint(), header.member_id).await
     }
 
     /// Closes an incident about an earlier timeline than this one.

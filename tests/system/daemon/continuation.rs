@@ -1,7 +1,6 @@
 //! The log of one history never continues a snapshot of another, though their revisions fit.
 //!
-//! In each test a member goes back to a copy of its data directory and writes other things. Only
-//! `agent --once` runs after that.
+//! In each test a member goes back to a copy of its data directory and writes other things.
 
 use super::logged::*;
 use super::recorded::{json, on_vault};
@@ -16,16 +15,18 @@ const LOST: [&str; 5] = ["a", "b", "c", "d", "e"];
 
 /// A member at revision 2 again, and a vault whose log has the lost history.
 async fn rolled_back() -> (Etcd, Site) {
+    rolled_back_from(LOST.len()).await
+}
+
+async fn rolled_back_from(writes: usize) -> (Etcd, Site) {
     let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     etcd.stop().await;
     run(Command::new("cp").arg("-a").arg(etcd.data_dir()).arg(site.path("copy")));
     etcd.boot().await;
     let mut agent = active(&site).await;
-    for key in LOST {
-        write(&etcd.client(), [put(key, "lost", 0)]).await;
-    }
-    agent.stored(7).await;
+    write_again(&etcd, &vec!["lost"; writes]).await;
+    agent.stored(contents::revision(&etcd.client()).await.unwrap()).await;
     drop(agent);
     etcd.kill().await;
     std::fs::remove_dir_all(etcd.data_dir()).unwrap();
@@ -108,4 +109,14 @@ async fn a_single_backup_of_the_same_history_is_continued() {
     State::of(&etcd).await.assert_restored(&site, &[]).await;
     let intervals = &json(&site, "status").await["stores"][0]["restorable"];
     assert_eq!(intervals.as_array().unwrap().len(), 1, "{intervals:#}");
+}
+
+#[tokio::test]
+async fn many_equal_last_records_hide_no_rollback_from_an_agent_that_starts() {
+    let (etcd, site) = rolled_back_from(40).await;
+    write_again(&etcd, &[&["new"][..], &["lost"; 39]].concat()).await;
+    let mut agent = active(&site).await;
+    agent.says(503, "by the revision log, but").await;
+    assert_eq!(printed(&site, "get a --revision 3").await, "new");
+    State::of(&etcd).await.assert_restored(&site, &[]).await;
 }
