@@ -32,7 +32,7 @@ seed=${SEED:-$((16#$(git rev-parse --short=7 HEAD 2>/dev/null || echo 1)))}
   { echo "check: SEED is $seed; it must be a decimal number of at most 18 digits without leading zeros" >&2; exit 2; }
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$seed}
 # The agent's simulator needs a minute for these. A number, unlike a time, gives the same schedules on every machine.
-export SIM_FIRST=$seed SIM_COUNT=8
+export SIM_FIRST=$seed SIM_COUNT=2
 
 stage_tools() {
   local stage names

@@ -269,11 +269,16 @@ impl Log<'_> {
     /// Stands for election and writes the log, again and again.
     async fn serve(&self) {
         let mut attempts = self.context.attempts(Kind::LogTakeover, "");
-        let mut patience = Duration::ZERO;
-        while let Some(elected) = self.shutdown.unless(self.campaign(patience, &mut attempts)).await
+        let (mut patience, mut last_term) = (Duration::ZERO, None);
+        while let Some(elected) =
+            self.shutdown.unless(self.campaign(patience, last_term, &mut attempts)).await
         {
             let ended = match elected {
-                Ok(lease) => self.term(lease, &mut attempts).await,
+                Ok(lease) => {
+                    let ended = self.term(lease, &mut attempts).await;
+                    last_term = Some(Instant::now());
+                    ended
+                }
                 Err(error) => Err(error),
             };
             self.set_role(Role::Undecided);
@@ -298,9 +303,11 @@ impl Log<'_> {
     }
 
     /// Waits until the vault has a snapshot for the log to continue, and this agent is elected.
+    /// `last_term`: when it last gave up the lease.
     async fn campaign(
         &self,
         patience: Duration,
+        last_term: Option<Instant>,
         attempts: &mut Attempts<'_>,
     ) -> Result<election::Lease, LogError> {
         let owner = &self.context.vault;
@@ -340,8 +347,7 @@ impl Log<'_> {
                 Some(_) => self.set_role(Role::Standby),
             }
             // The holder of the lease may fail in the same way as this agent.
-            let complete_at = *self.link.complete_at.borrow();
-            if attempts.since().is_none_or(|since| complete_at > Some(since)) {
+            if *self.link.complete_at.borrow() >= last_term {
                 attempts.succeeded();
             }
             tokio::time::sleep(election::ASK_EVERY).await;

@@ -31,7 +31,7 @@ pub(super) async fn watch(context: &Context, link: &LogLink, overdue: Duration) 
             let (asked, earlier) = (Instant::now(), seen.map(|(end, _)| end));
             if let Ok(Ok(end)) = timeout(LOOK_TIMEOUT, end_of_log(context, earlier)).await
                 && let Some((earlier, at)) = seen.replace((end, asked))
-                && end != earlier
+                && end > earlier
                 && end.1 > 0
             {
                 link.complete_at.send_modify(|known| *known = Some(at).max(*known));

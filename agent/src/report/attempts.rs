@@ -71,11 +71,6 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    /// When the failures in a row began.
-    pub(crate) fn since(&self) -> Option<Instant> {
-        self.since
-    }
-
     /// The time since the first failure.
     pub(crate) fn lasted(&self) -> Duration {
         self.since.map(|since| since.elapsed()).unwrap_or_default()
