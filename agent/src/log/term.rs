@@ -162,16 +162,8 @@ impl Log<'_> {
             after_revision = new.after_revision,
             "Took over the revision log."
         );
-        if start.unbroken_after > latest.revision {
-            let text =
-                format!("the revision log has a gap up to revision {}", start.unbroken_after);
-            self.report(Incident::until(start.unbroken_after, text));
-        }
-        self.catch_up(latest.taken_ms);
-        // After a rollback the last records may be equal, and only an audit compares all others.
-        if has_restarted {
-            self.ask_for_backup();
-        }
+        self.report_gap(start.unbroken_after, latest.revision);
+        self.catch_up(latest.taken_ms, has_restarted);
         self.link.stored.send_replace(new.after_revision);
         self.context.metrics.log.revision.set(new.after_revision);
         Ok(Some(Recorder::new(self, writer, &start, end)))
@@ -183,6 +175,14 @@ impl Log<'_> {
     async fn started_ms(&self, client: &Client) -> Option<i64> {
         let (member, header) = client.serving().await.ok()?;
         Scrape::start_time(&self.context.config.etcd, member.endpoint(), header.member_id).await
+    }
+
+    /// Reports a gap in the log that ends after the newest snapshot's `revision`.
+    fn report_gap(&self, end: i64, revision: i64) {
+        if end > revision {
+            let text = format!("the revision log has a gap up to revision {end}");
+            self.report(Incident::until(end, text));
+        }
     }
 
     /// Closes an incident about an earlier timeline than this one.
@@ -200,11 +200,13 @@ impl Log<'_> {
     }
 
     /// Asks for the scheduled backup that this agent has left to a writer that did not take it.
-    fn catch_up(&self, taken_ms: i64) {
+    /// It also asks if etcd `has_restarted` since the log's last object: after a rollback the last
+    /// records may be equal, and only the audit of a backup compares all others.
+    fn catch_up(&self, taken_ms: i64, has_restarted: bool) {
         let due = Timestamp::from_millisecond(taken_ms).ok();
         let due = due.and_then(|taken| self.context.backups.next_after(taken));
         let last_backup_ms = self.context.shared.lock().state.last_backup_ms;
-        if due.is_some_and(|due| due.as_millisecond() <= last_backup_ms) {
+        if has_restarted || due.is_some_and(|due| due.as_millisecond() <= last_backup_ms) {
             self.ask_for_backup();
         }
     }

@@ -108,7 +108,9 @@ async fn the_state_of_the_agents_is_read_whole_and_continued() {
     let site = unpack(NAME);
     let load = |folder| AgentState::load(&site.path(folder)).unwrap();
     for folder in ["state", "other"] {
-        let then = read_json(&site.path(folder).join("agent.json"));
+        let mut then = read_json(&site.path(folder).join("agent.json"));
+        // Each backup asks the members for its own verdicts on contested records.
+        assert!(then.as_object_mut().unwrap().remove("verdicts").is_some());
         assert_contains(&serde_json::to_value(load(folder)).unwrap(), &then, folder);
     }
     let before = load("state");

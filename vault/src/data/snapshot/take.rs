@@ -72,6 +72,12 @@ pub async fn take(
             Ok(prepared) => prepared,
             Err(outcome) => return Ok(outcome),
         };
+        if let Some(verdicts) = &options.verdicts {
+            contested::record(&mut prepared.contested, verdicts);
+        } else if !prepared.contested.is_empty() {
+            let stored = contested::versions(&access, &prepared.segments, &prepared.contested);
+            return stored.await.map(Outcome::Contested);
+        }
         // If another commit leaves the live set unchanged (a prune, a pin), only the body is
         // written again.
         while base.is_of(chain) {
@@ -205,12 +211,6 @@ async fn prepare(
     source.finish(&result, &mut facts)?;
     let done = task.builders.done();
     let mut prepared = assemble(base, done, result, facts)?;
-    if let Some(verdicts) = &options.verdicts {
-        contested::record(&mut prepared.contested, verdicts);
-    } else if !prepared.contested.is_empty() {
-        let stored = contested::versions(&access, &prepared.segments, &prepared.contested).await?;
-        return Ok((Err(Outcome::Contested(stored)), source));
-    }
     prepared.uploaded = uploaded;
     prepared.uploaded.append(&mut buckets.uploaded);
     prepared.added.append(&mut buckets.added);
