@@ -8,6 +8,7 @@
 mod facts;
 mod losses;
 mod refusal;
+mod restart;
 #[cfg(test)]
 mod tests;
 mod writers;
@@ -16,6 +17,7 @@ pub(crate) use facts::{
     Agent, Cluster, Examination, Facts, Members, OldKeys, Question, Restart, Source, Twin,
 };
 pub use refusal::Refusal;
+pub(crate) use restart::Processes;
 pub(crate) use writers::{MAY_BE_COPY, current_epoch, has_other_writer};
 
 use crate::config::UNCHECKED;

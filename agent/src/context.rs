@@ -2,6 +2,7 @@
 
 mod nodes;
 mod owner;
+mod processes;
 
 pub(crate) use nodes::{RENEWAL_MS, Tenure};
 pub use owner::VaultOwner;

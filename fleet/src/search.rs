@@ -7,9 +7,9 @@ use anyhow::ensure;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_vault::Store;
-use holdfast_vault::chain::names::{CLUSTERS, Names};
+use holdfast_vault::chain::names::Names;
 use holdfast_vault::fallback::fallbacks;
-use holdfast_vault::format::{ClusterId, ROOT_NAME};
+use holdfast_vault::format::{CLUSTERS, ClusterId, FALLBACKS, ROOT_NAME};
 use holdfast_vault::store::Address;
 
 use crate::monitor::within;
@@ -20,7 +20,7 @@ const MAX_DEPTH: usize = 5;
 const MAX_FOLDERS: usize = 20_000;
 const AT_ONCE: usize = 64;
 /// The folders of a vault itself.
-const VAULT_FOLDERS: [&str; 3] = [CLUSTERS, "relief", "probe"];
+const VAULT_FOLDERS: [&str; 3] = [CLUSTERS, FALLBACKS, "probe"];
 
 /// A place at which clusters may be missed.
 #[derive(Debug, Clone)]

@@ -65,7 +65,7 @@ pub(crate) use key_index::{BLOCK_OBJECTS, block_bit};
 pub(crate) use log::Verified;
 pub(crate) use log::seal_log;
 pub use log::{LogRecords, MAX_LOG_BYTES, OpenedLog, open_log};
-pub use names::{ROOT_NAME, object_name};
+pub use names::{CLUSTERS, FALLBACKS, ROOT_NAME, object_name};
 pub(crate) use names::{
     cluster_prefix, commit_name, hint_name, parse_commit_name, status_name, wrap_folders,
     wrap_names,

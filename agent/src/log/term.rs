@@ -7,7 +7,8 @@ use super::rival;
 use super::source::Source;
 use super::{Incident, Log, Role};
 use crate::admission::{
-    Admission, Cluster, Facts, Question, Refusal, Request, Wait, admit, has_other_writer,
+    Admission, Cluster, Facts, Processes, Question, Refusal, Request, Restart, Wait, admit,
+    has_other_writer,
 };
 use crate::etcd::continuity::{Continuity, HistoryEnd};
 use crate::etcd::scrape::Scrape;
@@ -56,7 +57,6 @@ impl Log<'_> {
             }
         };
         attempts.succeeded();
-        self.set_role(Role::Active);
         let (own, keys) = (recorder.writer.last().clone(), recorder.writer.access().clone());
         let ended = tokio::select! {
             () = lease.hold(self.link.is_store_away.subscribe()) => Ok(End::Replaced),
@@ -146,8 +146,8 @@ impl Log<'_> {
         }
         let from_snapshot = LogObject { unbroken_after: latest.revision, ..LogObject::default() };
         let start = last.map_or(from_snapshot, |last| last.message.clone());
-        let has_restarted = end.revision > latest.revision
-            && self.started_ms(&lease.client).await.is_some_and(|ms| ms + 1000 > start.sealed_ms);
+        let has_restarted =
+            end.revision > latest.revision && self.has_restarted(vault, &lease.client).await;
         let policy = self.context.policy(vault.chain()).await.map_err(ChainError::from)?;
         let new = NewEpoch {
             timeline_id: latest.timeline_id,
@@ -162,19 +162,35 @@ impl Log<'_> {
             after_revision = new.after_revision,
             "Took over the revision log."
         );
-        self.report_gap(start.unbroken_after, latest.revision);
-        self.catch_up(latest.taken_ms, has_restarted);
         self.link.stored.send_replace(new.after_revision);
         self.context.metrics.log.revision.set(new.after_revision);
+        // A backup audits the log only if it finds this agent to be the writer.
+        self.follow(writer.last());
+        self.set_role(Role::Active);
+        self.report_gap(start.unbroken_after, latest.revision);
+        self.catch_up(latest.taken_ms, has_restarted);
         Ok(Some(Recorder::new(self, writer, &start, end)))
     }
 
-    /// When the member that serves this agent has started, if it tells that. The time may be a
-    /// second early.
+    /// Whether there is a sign that the member which serves this agent has restarted since the
+    /// vault's newest snapshot.
     #[holdfast_vault::boxed(?Send)]
-    async fn started_ms(&self, client: &Client) -> Option<i64> {
-        let (member, header) = client.serving().await.ok()?;
-        Scrape::start_time(&self.context.config.etcd, member.endpoint(), header.member_id).await
+    async fn has_restarted(&self, vault: &Vault, client: &Client) -> bool {
+        let Ok((member, header)) = client.serving().await else { return false };
+        let Ok(stored) = vault.newest_facts().await else { return false };
+        let (id, term) = (header.member_id, header.raft_term);
+        let start = Scrape::start_time(&self.context.config.etcd, member.endpoint(), id).await;
+        let started_ms = [(id, start)].into();
+        let now = Processes { term, source: Some(id), started_ms, ..Processes::default() };
+        let restart = now.restart_since(&stored, &self.context.last_processes());
+        matches!(restart, Restart::Likely | Restart::OnOldDisks)
+    }
+
+    /// Records in the agent's state that it writes this epoch, and from which cluster.
+    fn follow(&self, own: &LogPosition) {
+        let (cluster_id, raft_term) = *self.link.source.borrow();
+        let mark = ClusterMark::new(&own.timeline_id, cluster_id, raft_term);
+        self.context.shared.lock().state.follow(ClusterMark { epoch: own.epoch, ..mark });
     }
 
     /// Reports a gap in the log that ends after the newest snapshot's `revision`.
@@ -200,7 +216,7 @@ impl Log<'_> {
     }
 
     /// Asks for the scheduled backup that this agent has left to a writer that did not take it.
-    /// It also asks if etcd `has_restarted` since the log's last object: after a rollback the last
+    /// It also asks if etcd `has_restarted` since that snapshot: after a rollback the log's last
     /// records may be equal, and only the audit of a backup compares all others.
     fn catch_up(&self, taken_ms: i64, has_restarted: bool) {
         let due = Timestamp::from_millisecond(taken_ms).ok();
@@ -347,9 +363,7 @@ impl Log<'_> {
                 );
                 break;
             }
-            let (cluster_id, raft_term) = *self.link.source.borrow();
-            let mark = ClusterMark::new(&own.timeline_id, cluster_id, raft_term);
-            self.context.shared.lock().state.follow(ClusterMark { epoch: own.epoch, ..mark });
+            self.follow(own);
             let newer = commits.wait_for(|newest| *newest > head.number);
             drop(tokio::time::timeout(poll, newer).await);
         }

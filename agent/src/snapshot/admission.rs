@@ -1,11 +1,11 @@
 //! Finds out what the admission of a backup depends on, and carries out its doubts and refusals.
 
-use super::old_keys::{Processes, compacted_end, compare_old_keys};
+use super::old_keys::{compacted_end, compare_old_keys};
 use super::recognition::Recognition;
 use super::take::Target;
 use super::{Backup, BackupError, MemberSnapshot};
 use crate::admission::{
-    Admission, Agent, Cluster, Doubt, Examination, Facts, Refusal, Request, Wait, admit,
+    Admission, Agent, Cluster, Doubt, Examination, Facts, Processes, Refusal, Request, Wait, admit,
 };
 use crate::config::RUN_DATA_DIR;
 use crate::etcd::member::{Candidate, Choice, NoMember};
@@ -170,7 +170,7 @@ impl Backup<'_> {
             Examination::Behind => answers.is_behind = Some(self.is_behind(vault, taken).await?),
             Examination::Restart => {
                 answers.restart =
-                    Some(examined.processes.restart_since(&stored, &self.last_processes()));
+                    Some(examined.processes.restart_since(&stored, &self.context.last_processes()));
             }
             Examination::OldKeys => answers.old_keys = Some(compare_old_keys(vault, taken).await?),
             Examination::Sample => {

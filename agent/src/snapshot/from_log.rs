@@ -109,7 +109,7 @@ impl Backup<'_> {
             // Another cluster has taken the vault, and the recorder has not noticed that yet.
             Ok(Audit::Failed(_)) | Err(AuditError::Incomplete(_))
                 if current_epoch(vault.head()).is_none()
-                    || has_other_writer(vault.head(), &self.state) =>
+                    || has_other_writer(vault.head(), &self.context.shared.lock().state) =>
             {
                 Ok(Audit::NoSnapshot)
             }

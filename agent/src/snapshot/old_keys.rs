@@ -8,42 +8,20 @@
 //! The loss of a key with a lease, or of a value that was overwritten since, may not show at all.
 
 mod comparison;
-mod restart;
-
-pub(super) use restart::Processes;
 
 use super::take::{Content, blocking};
 use super::{Backup, BackupError, MemberSnapshot};
-use crate::admission::OldKeys;
+use crate::admission::{OldKeys, Processes};
 use crate::etcd::member::Choice;
 use crate::etcd::scrape::Scrape;
 use comparison::{KeyComparison, WINDOW_KEYS};
 use holdfast_core::record::KeyValue;
 use holdfast_vault::Vault;
 use holdfast_vault::log::{LogTail, Obstacle, Until};
-use holdfast_vault::ownership::replace_file;
 use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::snapshot::{ReadOptions, SnapshotError, SourceItem};
 
-/// In the state directory: the processes of etcd at the last snapshot. Its loss costs only a
-/// comparison.
-const SOURCE_FILE: &str = "last-source";
-
 impl Backup<'_> {
-    /// The processes of the last snapshot that this agent has stored.
-    pub(super) fn last_processes(&self) -> Processes {
-        let known = std::fs::read(self.config.state_directory.join(SOURCE_FILE));
-        serde_json::from_slice(&known.unwrap_or_default()).unwrap_or_default()
-    }
-
-    /// Keeps the processes of this snapshot for the comparison in the next backup.
-    pub(super) fn note_processes(&self, processes: &Processes) {
-        let bytes = serde_json::to_vec(processes).unwrap_or_default();
-        if let Err(error) = replace_file(&self.config.state_directory.join(SOURCE_FILE), &bytes) {
-            tracing::warn!(%error, "Cannot note which process of etcd gave the snapshot.");
-        }
-    }
-
     /// Asks the voters when they have started.
     #[holdfast_vault::boxed(?Send)]
     pub(super) async fn processes(&self, taken: &MemberSnapshot) -> Result<Processes, BackupError> {

@@ -30,8 +30,6 @@ impl Backup<'_> {
         let options = SnapshotOptions { linearizable: taken.reached, ..options };
         let corrupt = taken.alarms.iter().map(|text| Alarm::new(Kind::CorruptCluster, text));
         let mut alarms = Vec::from_iter(corrupt);
-        // The members are compared before anything is written.
-        self.agreement().await?;
         let mut examined = Examined::new(taken, self.processes(taken).await?);
         let write = self.write(vault, &mut examined, &options, &mut alarms);
         let outcome = self.timed("write", write).await?;
@@ -108,7 +106,7 @@ impl Backup<'_> {
                 self.context.shared.set_problem(Kind::SuspectedLoss, "", earlier_loss);
             }
             Err(_) | Ok(Outcome::Late { .. }) => {}
-            Ok(_) => self.note_processes(&examined.processes),
+            Ok(_) => self.context.note_processes(&examined.processes),
         }
         outcome
     }

@@ -114,8 +114,8 @@ fn print_shortfalls(report: &CopyReport, outcome: &Outcome) {
     }
     for epoch in &report.shorter_epochs {
         let text = format!(
-            "the copy has its own version of epoch {epoch} of the revision log, and may lack that \
-             epoch's last revisions. To get them, copy to an empty place"
+            "the copy has its own version of part {epoch} of the revision log, and may lack the \
+             last revisions of that part. To get them, copy to an empty place"
         );
         outcome.add(Kind::LogForked, text);
     }

@@ -6,9 +6,6 @@ use crate::format::{
 };
 use crate::proto::{LogEpoch, ObjectKind};
 
-/// The folder of all clusters.
-pub const CLUSTERS: &str = "c";
-
 /// The names of one cluster's objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Names {

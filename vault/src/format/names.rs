@@ -18,6 +18,10 @@ use crate::proto::ObjectKind;
 
 /// Name of the vault's root object.
 pub const ROOT_NAME: &str = "vault";
+/// The folder of all clusters.
+pub const CLUSTERS: &str = "c";
+/// The folder of the marks of their fallback chains.
+pub const FALLBACKS: &str = "relief";
 
 /// `c/<cluster>/`: the folder of everything that belongs to one cluster.
 pub(crate) fn cluster_prefix(cluster: ClusterId) -> String {

@@ -5,11 +5,10 @@
 //! ambiguous selection is an error.
 
 use crate::chain::access::{Access, AccessError};
-use crate::chain::names::CLUSTERS;
 use crate::chain::{Names, newest_listed};
 use crate::data::vault::Vault;
 use crate::format::keys::Providers;
-use crate::format::{ClusterId, MAX_COMMIT_BYTES, SystemEntropy};
+use crate::format::{CLUSTERS, ClusterId, MAX_COMMIT_BYTES, SystemEntropy};
 use crate::open::init::{VaultError, VaultOptions, begin_chain, in_safe_store, make_access};
 use crate::open::root::read_root;
 use crate::proto::VaultIdentity;

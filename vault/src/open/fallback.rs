@@ -20,15 +20,13 @@ pub mod superseded;
 use crate::chain::access::AccessError;
 use crate::chain::{ChainError, newest_listed};
 use crate::data::vault::Vault;
-use crate::format::ClusterId;
+use crate::format::{ClusterId, FALLBACKS};
 use crate::open::clusters::choose;
 use crate::open::init::{VaultError, VaultOptions, begin_chain, make_access};
 use crate::open::root::read_root;
 use crate::store::{Store, StoreError};
 use bytes::Bytes;
 
-/// The folder of the names.
-const FALLBACKS: &str = "relief";
 /// The largest number of names in a listing.
 const LIST_LIMIT: usize = 100_000;
 const CONTENT: &[u8] =

@@ -10,7 +10,7 @@
 //! disappeared, for example because a disk is not mounted, writes fail and don't create the folder
 //! again.
 
-use crate::format::ROOT_NAME;
+use crate::format::{CLUSTERS, FALLBACKS, ROOT_NAME};
 use crate::store::{ownership, reserve};
 use async_trait::async_trait;
 use futures::FutureExt;
@@ -27,11 +27,6 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
-
-/// The folder of all clusters (docs/internals/format.md).
-const CLUSTERS: &str = "c";
-/// The folder of the marks of their fallback chains.
-const FALLBACKS: &str = "relief";
 
 /// The most folders that one write creates.
 const MAX_FOLDERS: u32 = 16;

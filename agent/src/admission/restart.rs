@@ -1,6 +1,6 @@
 //! Whether a member has restarted since a snapshot. No input or output happens here.
 
-use crate::admission::Restart;
+use super::Restart;
 use holdfast_vault::proto::Facts;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -10,14 +10,14 @@ const SKEW_MS: i64 = 10 * 60_000;
 
 /// The processes of etcd when a snapshot was taken.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::snapshot) struct Processes {
+pub(crate) struct Processes {
     /// The snapshot's revision and time.
-    pub(super) snapshot: (i64, i64),
-    pub(super) term: u64,
+    pub(crate) snapshot: (i64, i64),
+    pub(crate) term: u64,
     /// The member that gave the snapshot, unless it may have restarted since.
-    pub(super) source: Option<u64>,
+    pub(crate) source: Option<u64>,
     /// When each voter started, by its own clock, if it tells that.
-    pub(super) started_ms: BTreeMap<u64, Option<i64>>,
+    pub(crate) started_ms: BTreeMap<u64, Option<i64>>,
 }
 
 impl Processes {
@@ -28,7 +28,7 @@ impl Processes {
     /// Whether members have restarted since the `stored` snapshot. `known` is from this agent's
     /// last backup. No single sign suffices: an old disk can repeat a term, a clock can be wrong,
     /// and an agent can lose its state.
-    pub(in crate::snapshot) fn restart_since(&self, stored: &Facts, known: &Processes) -> Restart {
+    pub(crate) fn restart_since(&self, stored: &Facts, known: &Processes) -> Restart {
         let is_same = |member| Some(self.start_of(member)? == known.start_of(member)?);
         let is_own = known.snapshot == (stored.revision, stored.taken_ms);
         if is_own
