@@ -36,7 +36,7 @@ pub(crate) enum Request<'a> {
     StoreShrunk(u64, i64),
     /// Begin a timeline with a snapshot that differs from the vault for this reason.
     Fork(&'a Source, &'a str),
-    /// Begin a timeline, since most members have another version of a stored record.
+    /// Begin a timeline, since etcd's version of a stored record counts instead of the vault's.
     Replace,
     /// Begin an epoch of the log, for a cluster that continues the vault's last revision.
     Log {
@@ -203,7 +203,7 @@ impl Facts<'_> {
 
     /// A changed record needs a new timeline, because a record never changes within one.
     fn replace(&self) -> Rule<Admission> {
-        let reason = "most members have another version of a record".to_owned();
+        let reason = "etcd has another version of a record".to_owned();
         self.check_majority()?;
         self.check_claim(&reason)?;
         Ok(Admission::NewTimeline { reason, is_confirmed: false })

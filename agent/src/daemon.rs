@@ -11,6 +11,7 @@ pub mod main_loop;
 pub mod preflight;
 mod reclaim;
 pub mod reload;
+mod restart_audit;
 pub mod run;
 pub mod socket;
 mod summary;

@@ -354,11 +354,8 @@ impl Log<'_> {
         }
     }
 
-    /// Raises an alarm, and has the whole database read.
     fn report(&self, incident: Incident) {
-        let alarm = incident.alarm();
-        self.link.add_incident(incident);
-        self.context.set_alarms(|kind| kind == alarm.kind, [alarm.clone()]);
+        self.link.report(self.context, incident);
         self.context.metrics.log.incidents.inc();
     }
 

@@ -229,8 +229,13 @@ impl<'a> Backup<'a> {
         let left_log = self.left_log(vault, incident.as_ref()).await;
         let mut left_log =
             self.admit(vault, Request::Read(left_log.as_deref()), None).await?.differs;
-        let plan = self.plan(left_log.is_some(), incident.is_some());
-        let audit = if plan.audits_log { self.audit(vault).await? } else { Audit::NoSnapshot };
+        // A watch that has left the timeline records nothing that an audit could wait for.
+        let has_left = incident.as_ref().is_some_and(|open| open.left_timeline.is_some());
+        let plan = self.plan(left_log.is_some() || has_left, incident.is_some());
+        let audit = match vault.chain().catalogue().latest().filter(|_| plan.audits_log).cloned() {
+            Some(latest) => self.audit(vault, latest).await?,
+            None => Audit::NoSnapshot,
+        };
         // The watch may not have noticed a rollback yet.
         if left_log.is_none() && matches!(audit, Audit::Failed(_)) {
             left_log = self.compare_with_log(vault, None).await;

@@ -1,7 +1,7 @@
 //! Whether a member has restarted since a snapshot. No input or output happens here.
 
 use super::Restart;
-use holdfast_vault::proto::Facts;
+use holdfast_vault::proto::{CatalogueEntry, Facts};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -23,6 +23,16 @@ pub(crate) struct Processes {
 impl Processes {
     fn start_of(&self, member: u64) -> Option<i64> {
         *self.started_ms.get(&member)?
+    }
+
+    /// Whether this agent has seen all these processes when it took the snapshot `entry`. `known`
+    /// is from its last backup.
+    pub(crate) fn has_run_since(&self, entry: &CatalogueEntry, known: &Processes) -> bool {
+        known.snapshot == (entry.revision, entry.taken_ms)
+            && self
+                .started_ms
+                .iter()
+                .all(|(id, start)| start.is_some() && known.start_of(*id) == *start)
     }
 
     /// Whether members have restarted since the `stored` snapshot. `known` is from this agent's

@@ -1,7 +1,7 @@
 //! The work that goes on beside the jobs: the revision log, the stores and the care of etcd, each
 //! on a thread.
 
-use super::{care, preflight, users};
+use super::{care, preflight, restart_audit, users};
 use crate::config::CareConfig;
 use crate::context::Context;
 use crate::env::Thread;
@@ -59,6 +59,7 @@ impl Background {
                 locks::keep(context, &link),
                 files::keep(context, &link),
             );
+            let all = futures::future::join(all, restart_audit::watch(context, &link));
             let record = nodes::keep(context, &link);
             let (hook, users) = (watch_hook_program(context), users::watch(context, &link));
             let keys = context.vault.prepare_for_kms_outages();

@@ -3,6 +3,7 @@
 
 use super::Place;
 use super::spool::LogSpool;
+use crate::context::Context;
 use crate::report::problems::{Alarm, Kind};
 
 use bytes::Bytes;
@@ -31,6 +32,8 @@ pub struct LogLink {
     pub(crate) has_writer_without_lease: Sender<bool>,
     /// etcd's cluster id and raft term, as the watch last saw them.
     pub(super) source: Sender<(u64, u64)>,
+    /// The revision after which the last watch began.
+    pub(crate) watched_after: Sender<i64>,
     /// The revision up to which a backup needs the log.
     pub(super) wanted: Sender<i64>,
     /// The revision up to which the log is stored.
@@ -81,7 +84,7 @@ pub(crate) struct Sealed {
 }
 
 impl Incident {
-    pub(super) fn until(revision: i64, text: String) -> Incident {
+    pub(crate) fn until(revision: i64, text: String) -> Incident {
         Incident { text, revision, left_timeline: None }
     }
 
@@ -112,7 +115,9 @@ impl LogLink {
         drop(self.incident.subscribe().wait_for(Option::is_none).await);
     }
 
-    pub(super) fn add_incident(&self, mut new: Incident) {
+    /// Raises an alarm, and has the whole database read.
+    pub(crate) fn report(&self, context: &Context, mut new: Incident) {
+        let alarm = new.alarm();
         self.incident.send_modify(|open| {
             match open.take().filter(|_| new.left_timeline.is_none()) {
                 Some(old) if old.left_timeline.is_some() => new = old,
@@ -121,6 +126,7 @@ impl LogLink {
             }
             *open = Some(new);
         });
+        context.set_alarms(|kind| kind == alarm.kind, [alarm.clone()]);
     }
 
     /// Closes an incident, unless another one has happened since.

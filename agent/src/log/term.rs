@@ -7,11 +7,9 @@ use super::rival;
 use super::source::Source;
 use super::{Incident, Log, Role};
 use crate::admission::{
-    Admission, Cluster, Facts, Processes, Question, Refusal, Request, Restart, Wait, admit,
-    has_other_writer,
+    Admission, Cluster, Facts, Question, Refusal, Request, Wait, admit, has_other_writer,
 };
 use crate::etcd::continuity::{Continuity, HistoryEnd};
-use crate::etcd::scrape::Scrape;
 use crate::report::attempts::Attempts;
 use crate::report::problems::Kind;
 use crate::report::state::ClusterMark;
@@ -146,8 +144,6 @@ impl Log<'_> {
         }
         let from_snapshot = LogObject { unbroken_after: latest.revision, ..LogObject::default() };
         let start = last.map_or(from_snapshot, |last| last.message.clone());
-        let has_restarted =
-            end.revision > latest.revision && self.has_restarted(vault, &lease.client).await;
         let policy = self.context.policy(vault.chain()).await.map_err(ChainError::from)?;
         let new = NewEpoch {
             timeline_id: latest.timeline_id,
@@ -168,22 +164,8 @@ impl Log<'_> {
         self.follow(writer.last());
         self.set_role(Role::Active);
         self.report_gap(start.unbroken_after, latest.revision);
-        self.catch_up(latest.taken_ms, has_restarted);
+        self.catch_up(latest.taken_ms);
         Ok(Some(Recorder::new(self, writer, &start, end)))
-    }
-
-    /// Whether there is a sign that the member which serves this agent has restarted since the
-    /// vault's newest snapshot.
-    #[holdfast_vault::boxed(?Send)]
-    async fn has_restarted(&self, vault: &Vault, client: &Client) -> bool {
-        let Ok((member, header)) = client.serving().await else { return false };
-        let Ok(stored) = vault.newest_facts().await else { return false };
-        let (id, term) = (header.member_id, header.raft_term);
-        let start = Scrape::start_time(&self.context.config.etcd, member.endpoint(), id).await;
-        let started_ms = [(id, start)].into();
-        let now = Processes { term, source: Some(id), started_ms, ..Processes::default() };
-        let restart = now.restart_since(&stored, &self.context.last_processes());
-        matches!(restart, Restart::Likely | Restart::OnOldDisks)
     }
 
     /// Records in the agent's state that it writes this epoch, and from which cluster.
@@ -216,13 +198,11 @@ impl Log<'_> {
     }
 
     /// Asks for the scheduled backup that this agent has left to a writer that did not take it.
-    /// It also asks if etcd `has_restarted` since that snapshot: after a rollback the log's last
-    /// records may be equal, and only the audit of a backup compares all others.
-    fn catch_up(&self, taken_ms: i64, has_restarted: bool) {
+    fn catch_up(&self, taken_ms: i64) {
         let due = Timestamp::from_millisecond(taken_ms).ok();
         let due = due.and_then(|taken| self.context.backups.next_after(taken));
         let last_backup_ms = self.context.shared.lock().state.last_backup_ms;
-        if has_restarted || due.is_some_and(|due| due.as_millisecond() <= last_backup_ms) {
+        if due.is_some_and(|due| due.as_millisecond() <= last_backup_ms) {
             self.ask_for_backup();
         }
     }

@@ -26,7 +26,7 @@ use holdfast_vault::{SnapshotReader, Vault};
 use std::sync::Arc;
 
 /// The result of an audit.
-pub(super) enum Audit {
+pub(crate) enum Audit {
     /// No audit gave a snapshot: there was none, or the database is read although it passed.
     NoSnapshot,
     Passed(Box<MemberSnapshot>),
@@ -35,8 +35,15 @@ pub(super) enum Audit {
     Failed(Box<Mismatch>),
 }
 
+impl Audit {
+    /// How the log differs from the member, if it does.
+    pub(crate) fn into_mismatch(self) -> Option<String> {
+        if let Audit::Failed(mismatch) = self { Some(mismatch.text) } else { None }
+    }
+}
+
 /// A log that does not give a member's HashKV.
-pub(super) struct Mismatch {
+pub(crate) struct Mismatch {
     base: CatalogueEntry,
     history: Arc<History>,
     asked: HashKv,
@@ -97,15 +104,20 @@ impl Backup<'_> {
             && self.agreement().await.is_ok_and(|members| !members.is_news(known))
     }
 
-    /// Audits the log. A failure is recorded in the vault at once, so that restores warn of it.
+    /// Audits the log after the snapshot `base`. A failure is recorded in the vault at once, so that
+    /// restores warn of it.
     #[holdfast_vault::boxed(?Send)]
-    pub(super) async fn audit(&self, vault: &mut Vault) -> Result<Audit, BackupError> {
+    pub(crate) async fn audit(
+        &self,
+        vault: &mut Vault,
+        base: CatalogueEntry,
+    ) -> Result<Audit, BackupError> {
         if !self.is_watch_sound().await {
             return Ok(Audit::NoSnapshot);
         }
         let target = self.choose().await?;
         let source = target.choice.clone();
-        match self.timed("audit", self.try_audit(vault, target)).await {
+        match self.timed("audit", self.try_audit(vault, target, base)).await {
             // Another cluster has taken the vault, and the recorder has not noticed that yet.
             Ok(Audit::Failed(_)) | Err(AuditError::Incomplete(_))
                 if current_epoch(vault.head()).is_none()
@@ -116,23 +128,29 @@ impl Backup<'_> {
             Ok(Audit::Failed(mismatch)) => {
                 self.confirm(&source, Some(mismatch.asked)).await?;
                 self.metrics.log.incidents.inc();
-                vault.record_failed_audit(&mismatch.base, mismatch.history.revision).await?;
+                // If the snapshot itself differs, so does every revision that continues it.
+                let through = mismatch.history.revision.max(mismatch.base.revision + 1);
+                vault.record_failed_audit(&mismatch.base, through).await?;
                 Ok(Audit::Failed(mismatch))
             }
             Ok(audit) => Ok(audit),
             Err(error @ AuditError::Incomplete(_)) => Ok(Audit::Incomplete(error.to_string())),
             Err(reason) => {
-                tracing::info!(%reason, "The revision log gives no snapshot in this backup.");
+                tracing::info!(%reason, "The revision log gives no snapshot.");
                 Ok(Audit::NoSnapshot)
             }
         }
     }
 
-    async fn try_audit(&self, vault: &mut Vault, target: Target) -> Result<Audit, AuditError> {
-        let latest = vault.chain().catalogue().latest().filter(|entry| !entry.contested);
-        let base = latest
-            .cloned()
-            .ok_or(AuditError::Unfit("the newest snapshot differs from its source"))?;
+    async fn try_audit(
+        &self,
+        vault: &mut Vault,
+        target: Target,
+        base: CatalogueEntry,
+    ) -> Result<Audit, AuditError> {
+        if base.contested {
+            return Err(AuditError::Unfit("the snapshot differs from its source"));
+        }
         if target.survey.quorum_revision.is_none() {
             return Err(AuditError::Unfit("there is no quorum"));
         }

@@ -175,7 +175,7 @@ impl Backup<'_> {
     }
 
     /// Asks the other members about the contested records. Gives the options that store the
-    /// snapshot as the majority has decided.
+    /// snapshot as the majority has decided, or else a person with `--take-over`.
     #[holdfast_vault::boxed(?Send)]
     async fn decide_contested(
         &self,
@@ -209,7 +209,7 @@ impl Backup<'_> {
         if sides.contains(&Side::Older) {
             let reason = "most members have another version of a record";
             self.member_failed(&taken.choice, reason, true);
-        } else if sides.contains(&Side::Streamed) {
+        } else if sides.contains(&Side::Streamed) || self.takes_over {
             new_timeline = self.admit(vault, Request::Replace, Some(examined)).await?.differs;
         }
         Ok(SnapshotOptions {

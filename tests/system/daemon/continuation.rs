@@ -3,7 +3,7 @@
 //! In each test a member goes back to a copy of its data directory and writes other things.
 
 use super::logged::*;
-use super::recorded::{json, on_vault};
+use super::recorded::{configured, json, on_vault};
 use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{Etcd, run};
@@ -15,17 +15,17 @@ const LOST: [&str; 5] = ["a", "b", "c", "d", "e"];
 
 /// A member at revision 2 again, and a vault whose log has the lost history.
 async fn rolled_back() -> (Etcd, Site) {
-    rolled_back_from(LOST.len()).await
+    rolled_back_after(async |etcd, _| write_again(etcd, &["lost"; LOST.len()]).await).await
 }
 
-async fn rolled_back_from(writes: usize) -> (Etcd, Site) {
+async fn rolled_back_after(lose: impl AsyncFnOnce(&Etcd, &Site)) -> (Etcd, Site) {
     let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     etcd.stop().await;
     run(Command::new("cp").arg("-a").arg(etcd.data_dir()).arg(site.path("copy")));
     etcd.boot().await;
     let mut agent = active(&site).await;
-    write_again(&etcd, &vec!["lost"; writes]).await;
+    lose(&etcd, &site).await;
     agent.stored(contents::revision(&etcd.client()).await.unwrap()).await;
     drop(agent);
     etcd.kill().await;
@@ -111,12 +111,55 @@ async fn a_single_backup_of_the_same_history_is_continued() {
     assert_eq!(intervals.as_array().unwrap().len(), 1, "{intervals:#}");
 }
 
+/// A rollback after which only the key `early` differs, and the 39 writes after it do not. The new
+/// history goes on to revision 44.
+async fn hidden_rollback(ends_with_snapshot: bool) -> (Etcd, Site) {
+    let repeat = async |etcd: &Etcd, early: &str| {
+        write(&etcd.client(), [put("early", early, 0)]).await;
+        write_again(etcd, &["equal"; 39]).await;
+    };
+    let lose = async |etcd: &Etcd, site: &Site| {
+        repeat(etcd, "lost").await;
+        if ends_with_snapshot {
+            site.back_up().await;
+        }
+    };
+    let (etcd, site) = rolled_back_after(lose).await;
+    repeat(&etcd, "new").await;
+    write_again(&etcd, &["later"; 2]).await;
+    (etcd, site)
+}
+
+/// The lost value at revision 43 is a state that etcd never had.
+async fn assert_agent_finds_the_rollback(site: &Site) {
+    let mut agent = active(site).await;
+    agent.says(503, "by the revision log, but").await;
+    let mixed = on_vault(site, "get early --revision 43").await;
+    assert!(mixed.code == 3 || mixed.out == "new", "{}{}", mixed.out, mixed.err);
+}
+
 #[tokio::test]
 async fn many_equal_last_records_hide_no_rollback_from_an_agent_that_starts() {
-    let (etcd, site) = rolled_back_from(40).await;
-    write_again(&etcd, &[&["new"][..], &["lost"; 39]].concat()).await;
-    let mut agent = active(&site).await;
-    agent.says(503, "by the revision log, but").await;
-    assert_eq!(printed(&site, "get a --revision 3").await, "new");
+    let (etcd, site) = hidden_rollback(false).await;
+    assert_agent_finds_the_rollback(&site).await;
+    site.back_up().await;
+    State::of(&etcd).await.assert_restored(&site, &[]).await;
+}
+
+#[tokio::test]
+async fn a_backup_before_the_agent_starts_hides_no_rollback() {
+    let (_etcd, site) = hidden_rollback(false).await;
+    site.back_up().await;
+    assert_agent_finds_the_rollback(&site).await;
+}
+
+#[tokio::test]
+async fn a_snapshot_at_the_end_of_the_lost_history_hides_no_rollback() {
+    let (etcd, site) = hidden_rollback(true).await;
+    assert_agent_finds_the_rollback(&site).await;
+    // With one member, a changed record may as well be corrupt, so a person decides.
+    site.back_up_short("contested").await;
+    let decided = configured(&site, "backup --take-over").await;
+    assert!(decided.succeeded, "{}{}", decided.out, decided.err);
     State::of(&etcd).await.assert_restored(&site, &[]).await;
 }
