@@ -15,8 +15,10 @@ use std::cell::RefCell;
 /// Audits at most once for each process and raft term of etcd. Never ends.
 pub(super) async fn watch(context: &Context, link: &LogLink) {
     let (mut starts, mut audited) = (link.watched_after.subscribe(), Processes::default());
+    // The first watch may have begun already.
+    starts.mark_changed();
     while starts.changed().await.is_ok() {
-        let revision = *starts.borrow_and_update();
+        let Some(revision) = *starts.borrow_and_update() else { continue };
         // The next backup audits too, and reports what is away.
         if let Err(error) = audit(context, link, revision, &mut audited).await {
             tracing::info!(%error, "Cannot audit the revision log now.");

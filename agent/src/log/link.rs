@@ -33,7 +33,7 @@ pub struct LogLink {
     /// etcd's cluster id and raft term, as the watch last saw them.
     pub(super) source: Sender<(u64, u64)>,
     /// The revision after which the last watch began.
-    pub(crate) watched_after: Sender<i64>,
+    pub(crate) watched_after: Sender<Option<i64>>,
     /// The revision up to which a backup needs the log.
     pub(super) wanted: Sender<i64>,
     /// The revision up to which the log is stored.

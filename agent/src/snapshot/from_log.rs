@@ -104,8 +104,8 @@ impl Backup<'_> {
             && self.agreement().await.is_ok_and(|members| !members.is_news(known))
     }
 
-    /// Audits the log after the snapshot `base`. A failure is recorded in the vault at once, so that
-    /// restores warn of it.
+    /// Audits the log after the snapshot `base`. A failure is recorded in the vault at once, so
+    /// that restores warn of it.
     #[holdfast_vault::boxed(?Send)]
     pub(crate) async fn audit(
         &self,

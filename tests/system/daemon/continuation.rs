@@ -158,7 +158,7 @@ async fn a_snapshot_at_the_end_of_the_lost_history_hides_no_rollback() {
     let (etcd, site) = hidden_rollback(true).await;
     assert_agent_finds_the_rollback(&site).await;
     // With one member, a changed record may as well be corrupt, so a person decides.
-    site.back_up_short("contested").await;
+    site.back_up_short("may have wrong records").await;
     let decided = configured(&site, "backup --take-over").await;
     assert!(decided.succeeded, "{}{}", decided.out, decided.err);
     State::of(&etcd).await.assert_restored(&site, &[]).await;
