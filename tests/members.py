@@ -126,7 +126,7 @@ class Cluster(contextlib.ExitStack):
                 f"--advertise-client-urls={ADVERTISED[self.advertised].replace('OWN', self.url(number))}",
                 f"--listen-peer-urls={peers[number]}", f"--initial-advertise-peer-urls={peers[number]}",
                 f"--initial-cluster={','.join(f'n{n}={url}' for n, url in peers.items())}",
-                "--election-timeout=2500", "--quota-backend-bytes=6000000", "--strict-reconfig-check=false",
+                "--election-timeout=2500", "--quota-backend-bytes=20000000", "--strict-reconfig-check=false",
                 *["--initial-cluster-state=existing"] * (number == LEARNER)]
 
     def start(self):
@@ -194,10 +194,9 @@ class Cluster(contextlib.ExitStack):
             self.expect(self.explains(text) or not any(re.search(rf"{id}\) (does not|is not known)", text) for id in self.ids.values())
                         and not self.is_proxied and may_see_all, "it names the wrong cause")
         self.judge_defragmentation("ctl", "--endpoints", self.endpoint, "defrag", "--cluster", "--exclusive", "--command-timeout=1m")
-        for _ in range(46):
+        # These fill 80 % of the quota. Free pages add up to 1 MB more, which must not cause NOSPACE.
+        for _ in range(156):
             revision = self.write("kv/put", key=b"/large", value=os.urandom(100_000))["header"]["revision"]
-            if all(int(self.call(n, "maintenance/status")["dbSize"]) > 4_700_000 for n in VOTERS):
-                break
         self.write("kv/compaction", revision=revision, physical=True)
         until("free pages", lambda: self.write("kv/put", key=b"a") and all(
             int(self.call(n, "maintenance/status")["dbSizeInUse"]) < 1_000_000 for n in VOTERS))
