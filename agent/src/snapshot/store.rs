@@ -175,7 +175,8 @@ impl Backup<'_> {
     }
 
     /// Asks the other members about the contested records. Gives the options that store the
-    /// snapshot as the majority has decided, or else a person with `--take-over`.
+    /// snapshot as the majority has decided, or else a person with `--take-over`. That counts only
+    /// after a backup has reported the contest, since it may be given for another reason.
     #[holdfast_vault::boxed(?Send)]
     async fn decide_contested(
         &self,
@@ -205,11 +206,12 @@ impl Backup<'_> {
             sides.push(verdict.side);
         }
         let if_timeline = vault.head().timeline.as_ref().map(|it| it.timeline_id.clone());
+        let is_reported = vault.chain().catalogue().latest().is_some_and(|entry| entry.contested);
         let mut new_timeline = None;
         if sides.contains(&Side::Older) {
             let reason = "most members have another version of a record";
             self.member_failed(&taken.choice, reason, true);
-        } else if sides.contains(&Side::Streamed) || self.takes_over {
+        } else if sides.contains(&Side::Streamed) || (self.takes_over && is_reported) {
             new_timeline = self.admit(vault, Request::Replace, Some(examined)).await?.differs;
         }
         Ok(SnapshotOptions {
