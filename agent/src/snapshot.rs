@@ -32,6 +32,7 @@ mod whole;
 
 pub use crate::admission::Refusal;
 pub use error::BackupError;
+pub(crate) use from_log::Audit;
 pub use shortfall::{Cause, Shortfall};
 pub use take::MemberSnapshot;
 
@@ -46,8 +47,6 @@ use crate::report::state::AgentState;
 use crate::stop::Stop;
 use crate::vaults::{damage, verify};
 use audit::Checksums;
-
-use from_log::Audit;
 
 use holdfast_policies::outcome::{Caveat, Kind};
 use holdfast_vault::format::{ObjectId, SegmentSettings};
@@ -229,9 +228,7 @@ impl<'a> Backup<'a> {
         let left_log = self.left_log(vault, incident.as_ref()).await;
         let mut left_log =
             self.admit(vault, Request::Read(left_log.as_deref()), None).await?.differs;
-        // A watch that has left the timeline records nothing that an audit could wait for.
-        let has_left = incident.as_ref().is_some_and(|open| open.left_timeline.is_some());
-        let plan = self.plan(left_log.is_some() || has_left, incident.is_some());
+        let plan = self.plan(left_log.is_some(), incident.is_some());
         let audit = match vault.chain().catalogue().latest().filter(|_| plan.audits_log).cloned() {
             Some(latest) => self.audit(vault, latest).await?,
             None => Audit::NoSnapshot,

@@ -25,21 +25,23 @@ impl Processes {
         *self.started_ms.get(&member)?
     }
 
+    /// Whether a member has the same process as in `known`, if both tell its start.
+    fn is_same(&self, member: u64, known: &Processes) -> Option<bool> {
+        Some(self.start_of(member)? == known.start_of(member)?)
+    }
+
     /// Whether this agent has seen all these processes when it took the snapshot `entry`. `known`
     /// is from its last backup.
     pub(crate) fn has_run_since(&self, entry: &CatalogueEntry, known: &Processes) -> bool {
         known.snapshot == (entry.revision, entry.taken_ms)
-            && self
-                .started_ms
-                .iter()
-                .all(|(id, start)| start.is_some() && known.start_of(*id) == *start)
+            && self.started_ms.keys().all(|id| self.is_same(*id, known) == Some(true))
     }
 
     /// Whether members have restarted since the `stored` snapshot. `known` is from this agent's
     /// last backup. No single sign suffices: an old disk can repeat a term, a clock can be wrong,
     /// and an agent can lose its state.
     pub(crate) fn restart_since(&self, stored: &Facts, known: &Processes) -> Restart {
-        let is_same = |member| Some(self.start_of(member)? == known.start_of(member)?);
+        let is_same = |member| self.is_same(member, known);
         let is_own = known.snapshot == (stored.revision, stored.taken_ms);
         if is_own
             && (known.term, known.source) == (self.term, self.source)

@@ -93,6 +93,10 @@ impl Incident {
     }
 }
 
+fn has_left_timeline(incident: &Option<Incident>) -> bool {
+    incident.as_ref().is_some_and(|open| open.left_timeline.is_some())
+}
+
 impl LogLink {
     pub(crate) fn role(&self) -> Role {
         *self.role.borrow()
@@ -100,7 +104,7 @@ impl LogLink {
 
     /// Whether the vault may hold the history of another cluster.
     pub(crate) fn is_outsider(&self) -> bool {
-        self.has_rival() || self.incident().is_some_and(|open| open.left_timeline.is_some())
+        self.has_rival() || has_left_timeline(&self.incident())
     }
 
     pub(crate) fn has_rival(&self) -> bool {
@@ -134,9 +138,33 @@ impl LogLink {
         self.incident.send_if_modified(|open| open.take_if(|open| open == incident).is_some());
     }
 
-    /// Has the log sealed early, and waits until it is stored up to `revision`.
-    pub(crate) async fn flush(&self, revision: i64) {
+    /// Has the log sealed early, and waits until it is stored up to `revision`. `false`: etcd has
+    /// left the timeline, so the watch records nothing.
+    pub(crate) async fn flush(&self, revision: i64) -> bool {
         self.wanted.send_replace(revision);
-        drop(self.stored.subscribe().wait_for(|stored| *stored >= revision).await);
+        let (mut stored, mut incident) = (self.stored.subscribe(), self.incident.subscribe());
+        tokio::select! {
+            biased;
+            _ = stored.wait_for(|stored| *stored >= revision) => true,
+            _ = incident.wait_for(has_left_timeline) => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+
+    #[test]
+    fn a_flush_waits_through_a_gap_but_not_for_a_timeline_that_etcd_has_left() {
+        let (link, gap) = (LogLink::default(), Incident::until(3, String::new()));
+        link.stored.send_replace(5);
+        link.incident.send_replace(Some(gap.clone()));
+        let mut waiting = Box::pin(link.flush(6));
+        assert_eq!((&mut waiting).now_or_never(), None);
+        link.incident.send_replace(Some(Incident { left_timeline: Some(Bytes::new()), ..gap }));
+        assert_eq!(waiting.now_or_never(), Some(false));
+        assert_eq!(link.flush(5).now_or_never(), Some(true));
     }
 }

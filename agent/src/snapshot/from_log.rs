@@ -29,17 +29,12 @@ use std::sync::Arc;
 pub(crate) enum Audit {
     /// No audit gave a snapshot: there was none, or the database is read although it passed.
     NoSnapshot,
+    /// There is no result, for a reason that may pass.
+    Postponed(String),
     Passed(Box<MemberSnapshot>),
     /// The stored log has lost objects.
     Incomplete(String),
     Failed(Box<Mismatch>),
-}
-
-impl Audit {
-    /// How the log differs from the member, if it does.
-    pub(crate) fn into_mismatch(self) -> Option<String> {
-        if let Audit::Failed(mismatch) = self { Some(mismatch.text) } else { None }
-    }
 }
 
 /// A log that does not give a member's HashKV.
@@ -47,7 +42,7 @@ pub(crate) struct Mismatch {
     base: CatalogueEntry,
     history: Arc<History>,
     asked: HashKv,
-    text: String,
+    pub(crate) text: String,
 }
 
 impl Backup<'_> {
@@ -113,7 +108,7 @@ impl Backup<'_> {
         base: CatalogueEntry,
     ) -> Result<Audit, BackupError> {
         if !self.is_watch_sound().await {
-            return Ok(Audit::NoSnapshot);
+            return Ok(Audit::Postponed("no sound member is being watched".to_owned()));
         }
         let target = self.choose().await?;
         let source = target.choice.clone();
@@ -137,7 +132,10 @@ impl Backup<'_> {
             Err(error @ AuditError::Incomplete(_)) => Ok(Audit::Incomplete(error.to_string())),
             Err(reason) => {
                 tracing::info!(%reason, "The revision log gives no snapshot.");
-                Ok(Audit::NoSnapshot)
+                Ok(match reason {
+                    AuditError::Unfit(_) => Audit::NoSnapshot,
+                    _ => Audit::Postponed(reason.to_string()),
+                })
             }
         }
     }
@@ -152,7 +150,7 @@ impl Backup<'_> {
             return Err(AuditError::Unfit("the snapshot differs from its source"));
         }
         if target.survey.quorum_revision.is_none() {
-            return Err(AuditError::Unfit("there is no quorum"));
+            return Err(AuditError::NotNow("there is no quorum"));
         }
 
         let reader = vault.reader(base.number).await?;
@@ -162,13 +160,13 @@ impl Backup<'_> {
         let mut asked = hash::of_member(member, 0).await?;
         let taken_ms = self.context.env.clock.now_ms();
         if asked.revision < base.revision {
-            return Err(AuditError::Unfit("the member is behind the newest snapshot"));
+            return Err(AuditError::NotNow("the member is behind the newest snapshot"));
         }
         let flushed =
             tokio::time::timeout(self.config.etcd.stall_timeout, self.link.flush(asked.revision));
-        flushed.await.map_err(|_| {
-            AuditError::Unfit("the log did not reach the member's revision in time")
-        })?;
+        if flushed.await != Ok(true) {
+            return Err(AuditError::NotNow("the log has not reached the member's revision"));
+        }
         vault.refresh().await?;
         let history = Arc::new(
             History::read(self.config, vault.chain(), (&base, checksums), asked.revision).await?,
@@ -303,7 +301,7 @@ impl Backup<'_> {
             checksums = self.timed("checksums", self.checksums(&reader)).await.ok();
         }
         let text = match audit {
-            Audit::NoSnapshot | Audit::Passed(_) => return,
+            Audit::NoSnapshot | Audit::Postponed(_) | Audit::Passed(_) => return,
             Audit::Incomplete(text) => text,
             Audit::Failed(mismatch) => {
                 let differing = checksums.and_then(|whole| {

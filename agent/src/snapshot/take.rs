@@ -328,7 +328,7 @@ fn log_choice(survey: &Survey, choice: &Choice) {
     if survey.quorum_revision.is_none() {
         tracing::warn!(endpoint, reason, "There is no quorum; taking the snapshot of this member.");
     } else {
-        tracing::info!(endpoint, reason, "Asking this member for a snapshot.");
+        tracing::info!(endpoint, reason, "Asking this member.");
     }
 }
 

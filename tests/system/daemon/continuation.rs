@@ -4,6 +4,7 @@
 
 use super::logged::*;
 use super::recorded::{configured, json, on_vault};
+use super::running::Agent;
 use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{Etcd, run};
@@ -130,19 +131,35 @@ async fn hidden_rollback(ends_with_snapshot: bool) -> (Etcd, Site) {
     (etcd, site)
 }
 
-/// The lost value at revision 43 is a state that etcd never had.
-async fn assert_agent_finds_the_rollback(site: &Site) {
-    let mut agent = active(site).await;
+/// The lost value at revision 43 is a state that etcd never had. Ends after the agent's own backup.
+async fn assert_agent_finds_the_rollback(mut agent: Agent<'_>, site: &Site) {
     agent.says(503, "by the revision log, but").await;
     let mixed = on_vault(site, "get early --revision 43").await;
     assert!(mixed.code == 3 || mixed.out == "new", "{}{}", mixed.out, mixed.err);
+    agent.logged("Read the stored objects back").await;
 }
 
 #[tokio::test]
 async fn many_equal_last_records_hide_no_rollback_from_an_agent_that_starts() {
     let (etcd, site) = hidden_rollback(false).await;
-    assert_agent_finds_the_rollback(&site).await;
-    site.back_up().await;
+    assert_agent_finds_the_rollback(active(&site).await, &site).await;
+    assert_eq!(printed(&site, "get early --revision 3").await, "new");
+    assert_eq!(printed(&site, "get early --revision 43").await, "new");
+    State::of(&etcd).await.assert_restored(&site, &[]).await;
+}
+
+#[tokio::test]
+async fn an_audit_without_a_result_is_repeated() {
+    let (etcd, site) = hidden_rollback(false).await;
+    let obstacle = site.path("obstacle");
+    std::fs::write(&obstacle, "").unwrap();
+    let spool = format!("spool: {{directory: {}/spool}}\nrevisionLog:", obstacle.display());
+    reconfigure(&site, "revisionLog:", &spool);
+    let mut agent = active(&site).await;
+    agent.logged("The revision log gives no snapshot").await;
+    std::fs::remove_file(&obstacle).unwrap();
+    std::fs::create_dir_all(obstacle.join("spool")).unwrap();
+    assert_agent_finds_the_rollback(agent, &site).await;
     State::of(&etcd).await.assert_restored(&site, &[]).await;
 }
 
@@ -150,16 +167,23 @@ async fn many_equal_last_records_hide_no_rollback_from_an_agent_that_starts() {
 async fn a_backup_before_the_agent_starts_hides_no_rollback() {
     let (_etcd, site) = hidden_rollback(false).await;
     site.back_up().await;
-    assert_agent_finds_the_rollback(&site).await;
+    assert_agent_finds_the_rollback(active(&site).await, &site).await;
 }
 
 #[tokio::test]
 async fn a_snapshot_at_the_end_of_the_lost_history_hides_no_rollback() {
     let (etcd, site) = hidden_rollback(true).await;
-    assert_agent_finds_the_rollback(&site).await;
+    assert_agent_finds_the_rollback(active(&site).await, &site).await;
     // With one member, a changed record may as well be corrupt, so a person decides.
     site.back_up_short("may have wrong records").await;
     let decided = configured(&site, "backup --take-over").await;
     assert!(decided.succeeded, "{}{}", decided.out, decided.err);
     State::of(&etcd).await.assert_restored(&site, &[]).await;
+}
+
+#[tokio::test]
+async fn a_take_over_accepts_no_contested_record_that_nobody_has_been_told_of() {
+    let (_etcd, site) = hidden_rollback(true).await;
+    let first = configured(&site, "backup --take-over").await;
+    assert!(first.code == 3 && first.err.contains("may have wrong records"), "{}", first.err);
 }

@@ -241,12 +241,13 @@ async fn a_new_epoch_of_an_idle_production_is_a_sign_of_life() {
     reconfigure(&other, "recoveryPoint: 1s", "recoveryPoint: 30s");
     drop(agent);
     production.stop().await;
+    let snapshots = site.snapshots().await.len();
     let mut second = Agent::start(&other, &[]);
     second.logged("Watching whether another cluster").await;
     production.boot().await;
     let _restarted = active(&site).await;
     second.says(503, "another cluster still writes").await;
-    assert_eq!(second.metric("holdfast_stored_bytes_total"), Some(0.0), "{}", second.tail());
+    assert_eq!(site.snapshots().await.len(), snapshots, "{}", second.tail());
 }
 
 /// Loses etcd's volume and the agent's, and starts etcd again with the same arguments.
