@@ -14,7 +14,7 @@ use holdfast_policies::clocks::Agreement;
 use holdfast_vault::Vault;
 use holdfast_vault::snapshot::contested::StoredVersion;
 use holdfast_vault::snapshot::{IfSuspect, Outcome, SnapshotError, SnapshotOptions, Summary};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const NO_QUORUM: &str = "the member had no quorum during the last backup, so the cluster may have \
                          newer data; list all members as endpoints, and back up again";
@@ -176,7 +176,7 @@ impl Backup<'_> {
 
     /// Asks the other members about the contested records. Gives the options that store the
     /// snapshot as the majority has decided, or else a person with `--take-over`. That counts only
-    /// after a backup has reported the contest, since it may be given for another reason.
+    /// for records that the last backup has reported, since it may be given for another reason.
     #[holdfast_vault::boxed(?Send)]
     async fn decide_contested(
         &self,
@@ -206,12 +206,12 @@ impl Backup<'_> {
             sides.push(verdict.side);
         }
         let if_timeline = vault.head().timeline.as_ref().map(|it| it.timeline_id.clone());
-        let is_reported = vault.chain().catalogue().latest().is_some_and(|entry| entry.contested);
+        let is_accepted = self.takes_over && are_reported(vault, stored).await?;
         let mut new_timeline = None;
         if sides.contains(&Side::Older) {
             let reason = "most members have another version of a record";
             self.member_failed(&taken.choice, reason, true);
-        } else if sides.contains(&Side::Streamed) || (self.takes_over && is_reported) {
+        } else if sides.contains(&Side::Streamed) || is_accepted {
             new_timeline = self.admit(vault, Request::Replace, Some(examined)).await?.differs;
         }
         Ok(SnapshotOptions {
@@ -221,6 +221,15 @@ impl Backup<'_> {
             ..options.clone()
         })
     }
+}
+
+/// Whether the newest snapshot lists all these records as contested.
+async fn are_reported(vault: &mut Vault, records: &[StoredVersion]) -> Result<bool, SnapshotError> {
+    let Some(latest) = vault.chain().catalogue().latest() else { return Ok(false) };
+    let reader = vault.reader(latest.number).await?;
+    let listed = reader.body().contested.iter().filter_map(|record| record.revision);
+    let listed = BTreeSet::from_iter(listed.map(|revision| (revision.main, revision.sub)));
+    Ok(records.iter().all(|record| listed.contains(&record.revision)))
 }
 
 fn clock_alarm(summary: &Summary) -> Option<Alarm> {
