@@ -32,7 +32,7 @@ mod whole;
 
 pub use crate::admission::Refusal;
 pub use error::BackupError;
-pub(crate) use from_log::Audit;
+pub(crate) use from_log::{Audit, Witness};
 pub use shortfall::{Cause, Shortfall};
 pub use take::MemberSnapshot;
 
@@ -230,7 +230,7 @@ impl<'a> Backup<'a> {
             self.admit(vault, Request::Read(left_log.as_deref()), None).await?.differs;
         let plan = self.plan(left_log.is_some(), incident.is_some());
         let audit = match vault.chain().catalogue().latest().filter(|_| plan.audits_log).cloned() {
-            Some(latest) => self.audit(vault, latest).await?,
+            Some(latest) => self.audit(vault, latest, None).await?,
             None => Audit::NoSnapshot,
         };
         // The watch may not have noticed a rollback yet.

@@ -1,7 +1,7 @@
 //! Whether a member has restarted since a snapshot. No input or output happens here.
 
 use super::Restart;
-use holdfast_vault::proto::{CatalogueEntry, Facts};
+use holdfast_vault::proto::Facts;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -30,10 +30,10 @@ impl Processes {
         Some(self.start_of(member)? == known.start_of(member)?)
     }
 
-    /// Whether this agent has seen all these processes when it took the snapshot `entry`. `known`
-    /// is from its last backup.
-    pub(crate) fn has_run_since(&self, entry: &CatalogueEntry, known: &Processes) -> bool {
-        known.snapshot == (entry.revision, entry.taken_ms)
+    /// Whether this agent has seen all these processes at `revision` or before. `known` is from its
+    /// last backup.
+    pub(crate) fn has_run_since(&self, revision: i64, known: &Processes) -> bool {
+        known.snapshot.0 <= revision
             && self.started_ms.keys().all(|id| self.is_same(*id, known) == Some(true))
     }
 

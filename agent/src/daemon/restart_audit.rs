@@ -2,81 +2,121 @@
 //!
 //! A watch compares only the last records with etcd. If the member has started on an old disk, and
 //! its clients have repeated their last writes, those are equal. HashKV covers all others. The log
-//! does not wait for the audit, since that reads a whole snapshot from the store.
+//! does not wait for the audit, since that reads a whole snapshot from the store. So a restore
+//! warns of such a rollback only once the audit has ended.
 
 use crate::admission::Processes;
 use crate::context::Context;
 use crate::etcd::scrape::Scrape;
 use crate::etcd::survey::connect;
 use crate::log::{Incident, LogLink, Role};
-use crate::snapshot::{Audit, Backup, BackupError};
+use crate::snapshot::audit::Checksums;
+use crate::snapshot::{Audit, Backup, BackupError, Witness};
+use bytes::Bytes;
+use futures::StreamExt;
 use std::cell::RefCell;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The pauses between the attempts at one audit double, up to the last of these.
 const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_mins(5)];
 /// These take about a day.
 const ATTEMPTS: usize = 300;
+/// An audit that waits must not keep back those of later restarts.
+const AT_ONCE: usize = 4;
+
+/// The audit for one watch, and what its attempts have so far.
+struct RestartAudit<'a> {
+    context: &'a Context,
+    link: &'a LogLink,
+    timeline: Bytes,
+    /// The last revision that the log had before the watch.
+    revision: i64,
+    witness: Option<Witness>,
+    checksums: RefCell<Option<Arc<Checksums>>>,
+}
 
 /// Audits once for each process and raft term of etcd. Never ends.
 pub(super) async fn watch(context: &Context, link: &LogLink) {
-    let (mut starts, mut audited) = (link.watched_after.subscribe(), Processes::default());
+    let mut starts = link.watched_after.subscribe();
     // The first watch may have begun already.
     starts.mark_changed();
-    while starts.changed().await.is_ok() {
-        let Some(revision) = *starts.borrow_and_update() else { continue };
+    let starts = futures::stream::unfold(starts, async |mut starts| {
+        starts.changed().await.ok()?;
+        let start = starts.borrow_and_update().clone();
+        Some((start, starts))
+    });
+    let audited = RefCell::default();
+    let audit = async |start| {
+        if let Some((timeline, revision)) = start {
+            let (witness, checksums) = Default::default();
+            RestartAudit { context, link, timeline, revision, witness, checksums }
+                .run(&audited)
+                .await;
+        }
+    };
+    starts.for_each_concurrent(AT_ONCE, |start| audit(start)).await;
+}
+
+impl RestartAudit<'_> {
+    /// `audited`: the process and the revision of the last audit that has got its witness.
+    async fn run(mut self, audited: &RefCell<(Processes, i64)>) {
         let pauses = std::iter::successors(Some(PAUSES[0]), |last| Some(PAUSES[1].min(*last * 2)));
         for pause in pauses.take(ATTEMPTS) {
-            // The backups and the log report what is away.
-            let reason = match audit(context, link, revision, &mut audited).await {
-                Ok(Audit::Postponed(reason)) => reason,
-                Err(error) => error.to_string(),
-                Ok(Audit::Failed(mismatch)) => {
-                    link.report(context, Incident::until(revision, mismatch.text));
-                    break;
+            let reason = match self.attempt(audited).await {
+                Ok(Audit::NoSnapshot | Audit::Passed(_)) => return,
+                Ok(Audit::Failed(found)) => {
+                    let incident = Incident::until(self.revision, found.text);
+                    return self.link.report(self.context, incident);
                 }
-                Ok(_) => break,
+                Ok(Audit::Incomplete(reason)) => {
+                    return tracing::warn!(reason, "Cannot audit the revision log.");
+                }
+                Ok(Audit::Postponed(reason)) => reason,
+                Err(error) => {
+                    if let BackupError::Outvoted { .. } = error {
+                        self.witness = None;
+                        audited.take();
+                    }
+                    error.to_string()
+                }
             };
+            // The backups and the log report what is away.
             tracing::info!(reason, "Cannot audit the revision log now.");
             tokio::time::sleep(pause).await;
             // The next writer audits for itself.
-            if link.role() == Role::Standby {
-                break;
+            if self.link.role() == Role::Standby {
+                return;
             }
         }
     }
-}
 
-/// `revision`: the last one that the log had before the watch. `audited`: the process for which the
-/// last audit had a result.
-#[holdfast_vault::boxed(?Send)]
-async fn audit(
-    context: &Context,
-    link: &LogLink,
-    revision: i64,
-    audited: &mut Processes,
-) -> Result<Audit, BackupError> {
-    let serving = serving_process(context).await?;
-    if serving == *audited {
-        return Ok(Audit::NoSnapshot);
+    #[holdfast_vault::boxed(?Send)]
+    async fn attempt(&mut self, audited: &RefCell<(Processes, i64)>) -> Result<Audit, BackupError> {
+        let (context, state) = (self.context, self.context.shared.lock().state.clone());
+        let backup =
+            Backup::new(context, self.link, &self.checksums, state, context.env.clock.now_ms());
+        // etcd is asked first, because it may compact while the store is away.
+        if self.witness.is_none() {
+            let (serving, last) = (serving_process(context).await?, audited.borrow().clone());
+            if (serving == last.0 && last.1 <= self.revision)
+                || serving.has_run_since(self.revision, &context.last_processes())
+            {
+                return Ok(Audit::NoSnapshot);
+            }
+            self.witness = Some(backup.witness().await?);
+            audited.replace((serving, self.revision));
+        }
+        let mut vault = context.vault.current().await?;
+        // A later snapshot may be from after the restart, and proves nothing about the earlier log.
+        let is_current =
+            vault.head().timeline.as_ref().map(|it| &it.timeline_id) == Some(&self.timeline);
+        let base = vault.chain().catalogue().entries().rev().find(|entry| {
+            is_current && entry.timeline_id == self.timeline && entry.revision <= self.revision
+        });
+        let Some(base) = base.cloned() else { return Ok(Audit::NoSnapshot) };
+        backup.audit(&mut vault, base, self.witness.as_ref()).await
     }
-    let mut vault = context.vault.current().await?;
-    // A later snapshot may be from after the restart, and proves nothing about the log before it.
-    let base = vault.chain().catalogue().entries().rev().find(|entry| {
-        let timeline = vault.head().timeline.as_ref();
-        entry.revision <= revision && timeline.is_some_and(|it| it.timeline_id == entry.timeline_id)
-    });
-    let Some(base) = base.cloned() else { return Ok(Audit::NoSnapshot) };
-    let mut audit = Audit::NoSnapshot;
-    if !serving.has_run_since(&base, &context.last_processes()) {
-        let (checksums, state) = (RefCell::default(), context.shared.lock().state.clone());
-        let backup = Backup::new(context, link, &checksums, state, context.env.clock.now_ms());
-        audit = backup.audit(&mut vault, base).await?;
-    }
-    if !matches!(audit, Audit::Postponed(_)) {
-        *audited = serving;
-    }
-    Ok(audit)
 }
 
 /// The process of the member that answers this agent.

@@ -32,8 +32,8 @@ pub struct LogLink {
     pub(crate) has_writer_without_lease: Sender<bool>,
     /// etcd's cluster id and raft term, as the watch last saw them.
     pub(super) source: Sender<(u64, u64)>,
-    /// The revision after which the last watch began.
-    pub(crate) watched_after: Sender<Option<i64>>,
+    /// The timeline of the last watch, and the revision after which it began.
+    pub(crate) watched_after: Sender<Option<(Bytes, i64)>>,
     /// The revision up to which a backup needs the log.
     pub(super) wanted: Sender<i64>,
     /// The revision up to which the log is stored.

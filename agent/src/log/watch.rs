@@ -313,7 +313,8 @@ impl Recorder<'_> {
             return Err(Interruption::Compacted(compact_revision));
         }
         self.late_through(header.revision);
-        self.log.link.watched_after.send_replace(Some(through));
+        let timeline = self.writer.last().timeline_id.clone();
+        self.log.link.watched_after.send_replace(Some((timeline, through)));
         let session = Session {
             assembler: Assembler::new(through + 1),
             heard: Instant::now(),

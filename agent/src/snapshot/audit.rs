@@ -34,8 +34,8 @@ const NAMED: usize = 10;
 pub(crate) enum AuditError {
     #[error("{0}")]
     Unfit(&'static str),
-    #[error("{0}")]
-    NotNow(&'static str),
+    #[error("the log has not reached the member's revision")]
+    Behind,
     #[error("the stored revision log is incomplete: {0}")]
     Incomplete(String),
     #[error(transparent)]

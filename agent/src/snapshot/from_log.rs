@@ -17,6 +17,7 @@ use crate::report::problems::{Alarm, Kind};
 use crate::snapshot::audit::{AuditError, Checksums, Compacted, History, Logged, new_spool};
 use crate::stop::Stop;
 use buckets::OtherBuckets;
+use holdfast_api::client::{ClientError, Member};
 use holdfast_vault::blocking;
 use holdfast_vault::format::ObjectId;
 use holdfast_vault::log::Log;
@@ -37,12 +38,48 @@ pub(crate) enum Audit {
     Failed(Box<Mismatch>),
 }
 
+/// A member's HashKV, for an audit that may come after etcd has compacted that revision.
+pub(crate) struct Witness {
+    target: Target,
+    hash: HashKv,
+}
+
 /// A log that does not give a member's HashKV.
 pub(crate) struct Mismatch {
     base: CatalogueEntry,
     history: Arc<History>,
     asked: HashKv,
     pub(crate) text: String,
+}
+
+async fn newest_hash(member: &Member) -> Result<HashKv, ClientError> {
+    member.linearizable_header().await?;
+    hash::of_member(member, 0).await
+}
+
+/// How the answer of the member at `endpoint` contradicts `base` and the log after it.
+fn difference(
+    base: &CatalogueEntry,
+    found: &Compacted,
+    asked: HashKv,
+    endpoint: &str,
+) -> Result<Option<String>, AuditError> {
+    // Raft replicates a compaction like any write, so only an old disk lacks one.
+    if asked.compact_revision.max(0) < base.compact_revision {
+        return Ok(Some(format!(
+            "etcd was rolled back: snapshot {} is compacted at revision {}, but {endpoint} is not",
+            base.number, base.compact_revision
+        )));
+    }
+    if asked.compact_revision < base.compact_revision || found.liveness.alive_keys() == 0 {
+        return Err(AuditError::Unfit("the member's HashKV cannot be compared"));
+    }
+    Ok((found.hash != asked.hash).then(|| {
+        format!(
+            "HashKV at revision {} is {:08x} by the revision log, but {endpoint} answers {:08x}",
+            asked.revision, found.hash, asked.hash
+        )
+    }))
 }
 
 impl Backup<'_> {
@@ -99,20 +136,31 @@ impl Backup<'_> {
             && self.agreement().await.is_ok_and(|members| !members.is_news(known))
     }
 
+    /// Asks a member that has applied all writes for its HashKV.
+    pub(crate) async fn witness(&self) -> Result<Witness, BackupError> {
+        let target = self.choose().await?;
+        let hash = newest_hash(target.client.member(&target.choice.endpoint)?).await?;
+        Ok(Witness { target, hash })
+    }
+
     /// Audits the log after the snapshot `base`. A failure is recorded in the vault at once, so
-    /// that restores warn of it.
+    /// that restores warn of it. With a `witness`, no snapshot is made.
     #[holdfast_vault::boxed(?Send)]
     pub(crate) async fn audit(
         &self,
         vault: &mut Vault,
         base: CatalogueEntry,
+        witness: Option<&Witness>,
     ) -> Result<Audit, BackupError> {
         if !self.is_watch_sound().await {
             return Ok(Audit::Postponed("no sound member is being watched".to_owned()));
         }
-        let target = self.choose().await?;
+        let (target, earlier) = match witness {
+            Some(Witness { target, hash }) => (target.clone(), Some(*hash)),
+            None => (self.choose().await?, None),
+        };
         let source = target.choice.clone();
-        match self.timed("audit", self.try_audit(vault, target, base)).await {
+        match self.timed("audit", self.try_audit(vault, target, base, earlier)).await {
             // Another cluster has taken the vault, and the recorder has not noticed that yet.
             Ok(Audit::Failed(_)) | Err(AuditError::Incomplete(_))
                 if current_epoch(vault.head()).is_none()
@@ -134,6 +182,7 @@ impl Backup<'_> {
                 tracing::info!(%reason, "The revision log gives no snapshot.");
                 Ok(match reason {
                     AuditError::Unfit(_) => Audit::NoSnapshot,
+                    AuditError::Snapshot(error) if error.is_loss() => Audit::NoSnapshot,
                     _ => Audit::Postponed(reason.to_string()),
                 })
             }
@@ -145,27 +194,36 @@ impl Backup<'_> {
         vault: &mut Vault,
         target: Target,
         base: CatalogueEntry,
+        earlier: Option<HashKv>,
     ) -> Result<Audit, AuditError> {
         if base.contested {
             return Err(AuditError::Unfit("the snapshot differs from its source"));
         }
-        if target.survey.quorum_revision.is_none() {
-            return Err(AuditError::NotNow("there is no quorum"));
+        if earlier.is_none() && target.survey.quorum_revision.is_none() {
+            return Err(AuditError::Unfit("there is no quorum"));
         }
 
         let reader = vault.reader(base.number).await?;
         let checksums = self.checksums(&reader).await?;
         let member = target.client.member(&target.choice.endpoint)?;
-        let other = OtherBuckets::ask(member, &target.choice.status, &reader).await?;
-        let mut asked = hash::of_member(member, 0).await?;
+        let (other, mut asked) = if let Some(hash) = earlier {
+            (None, hash)
+        } else {
+            let other = OtherBuckets::ask(member, &target.choice.status, &reader).await?;
+            (Some(other), hash::of_member(member, 0).await?)
+        };
+        // The answer may only be older than the snapshot's compaction.
+        if asked.compact_revision < base.compact_revision {
+            asked = newest_hash(member).await?;
+        }
         let taken_ms = self.context.env.clock.now_ms();
         if asked.revision < base.revision {
-            return Err(AuditError::NotNow("the member is behind the newest snapshot"));
+            return Err(AuditError::Unfit("the member is behind the newest snapshot"));
         }
         let flushed =
             tokio::time::timeout(self.config.etcd.stall_timeout, self.link.flush(asked.revision));
         if flushed.await != Ok(true) {
-            return Err(AuditError::NotNow("the log has not reached the member's revision"));
+            return Err(AuditError::Behind);
         }
         vault.refresh().await?;
         let history = Arc::new(
@@ -182,20 +240,11 @@ impl Backup<'_> {
         {
             (asked, found) = (again, self.compact(&history, again.compact_revision).await?);
         }
-        if asked.compact_revision < base.compact_revision || found.liveness.alive_keys() == 0 {
-            return Err(AuditError::Unfit("the member's HashKV cannot be compared"));
-        }
-        if found.hash != asked.hash {
-            let text = format!(
-                "HashKV at revision {} is {:08x} by the revision log, but {} answers {:08x}",
-                asked.revision,
-                found.hash,
-                member.endpoint(),
-                asked.hash
-            );
+        if let Some(text) = difference(&base, &found, asked, member.endpoint())? {
             return Ok(Audit::Failed(Box::new(Mismatch { base, history, asked, text })));
         }
         tracing::info!(revision = asked.revision, "The revision log gives the member's HashKV.");
+        let Some(other) = other else { return Ok(Audit::NoSnapshot) };
         let mut logged = self.logged(&target, &reader, other, history, (found, asked))?;
         logged.facts.taken_ms = taken_ms;
         let stream = StreamFacts { taken_ms, ..StreamFacts::default() };

@@ -112,21 +112,22 @@ async fn a_single_backup_of_the_same_history_is_continued() {
     assert_eq!(intervals.as_array().unwrap().len(), 1, "{intervals:#}");
 }
 
+async fn write_early(etcd: &Etcd, value: &str) {
+    write(&etcd.client(), [put("early", value, 0)]).await;
+    write_again(etcd, &["equal"; 39]).await;
+}
+
 /// A rollback after which only the key `early` differs, and the 39 writes after it do not. The new
 /// history goes on to revision 44.
 async fn hidden_rollback(ends_with_snapshot: bool) -> (Etcd, Site) {
-    let repeat = async |etcd: &Etcd, early: &str| {
-        write(&etcd.client(), [put("early", early, 0)]).await;
-        write_again(etcd, &["equal"; 39]).await;
-    };
     let lose = async |etcd: &Etcd, site: &Site| {
-        repeat(etcd, "lost").await;
+        write_early(etcd, "lost").await;
         if ends_with_snapshot {
             site.back_up().await;
         }
     };
     let (etcd, site) = rolled_back_after(lose).await;
-    repeat(&etcd, "new").await;
+    write_early(&etcd, "new").await;
     write_again(&etcd, &["later"; 2]).await;
     (etcd, site)
 }
@@ -148,19 +149,46 @@ async fn many_equal_last_records_hide_no_rollback_from_an_agent_that_starts() {
     State::of(&etcd).await.assert_restored(&site, &[]).await;
 }
 
+/// An agent whose audit has no result before [`give_spool`].
+async fn without_spool(site: &Site) -> Agent<'_> {
+    std::fs::write(site.path("obstacle"), "").unwrap();
+    let spool = format!("spool: {{directory: {}}}\nrevisionLog:", site.path("obstacle").display());
+    reconfigure(site, "revisionLog:", &spool);
+    let mut agent = active(site).await;
+    agent.logged("The revision log gives no snapshot").await;
+    agent
+}
+
+fn give_spool(site: &Site) {
+    std::fs::remove_file(site.path("obstacle")).unwrap();
+    std::fs::create_dir_all(site.path("obstacle")).unwrap();
+}
+
 #[tokio::test]
 async fn an_audit_without_a_result_is_repeated() {
     let (etcd, site) = hidden_rollback(false).await;
-    let obstacle = site.path("obstacle");
-    std::fs::write(&obstacle, "").unwrap();
-    let spool = format!("spool: {{directory: {}/spool}}\nrevisionLog:", obstacle.display());
-    reconfigure(&site, "revisionLog:", &spool);
-    let mut agent = active(&site).await;
-    agent.logged("The revision log gives no snapshot").await;
-    std::fs::remove_file(&obstacle).unwrap();
-    std::fs::create_dir_all(obstacle.join("spool")).unwrap();
+    let agent = without_spool(&site).await;
+    give_spool(&site);
     assert_agent_finds_the_rollback(agent, &site).await;
     State::of(&etcd).await.assert_restored(&site, &[]).await;
+}
+
+#[tokio::test]
+async fn a_gap_before_a_late_audit_hides_no_rollback() {
+    let (mut etcd, site) = hidden_rollback(false).await;
+    let mut agent = without_spool(&site).await;
+    agent.stored(44).await;
+    agent.signal("STOP");
+    etcd.kill().await;
+    etcd.boot().await;
+    write_again(&etcd, &["missed"; 3]).await;
+    contents::compact(&etcd.client(), 47).await.unwrap();
+    agent.signal("CONT");
+    agent.until(INCIDENTS, |count| count > 0.0).await;
+    give_spool(&site);
+    agent.logged("by the revision log, but").await;
+    let mixed = on_vault(&site, "get early --revision 43").await;
+    assert!(mixed.code == 3 && mixed.err.contains("HashKV"), "{}{}", mixed.out, mixed.err);
 }
 
 #[tokio::test]
@@ -186,4 +214,21 @@ async fn a_take_over_accepts_no_contested_record_that_nobody_has_been_told_of() 
     let (_etcd, site) = hidden_rollback(true).await;
     let first = configured(&site, "backup --take-over").await;
     assert!(first.code == 3 && first.err.contains("may have wrong records"), "{}", first.err);
+}
+
+#[tokio::test]
+async fn a_disk_from_before_a_compaction_hides_no_rollback() {
+    let lose = async |etcd: &Etcd, site: &Site| {
+        contents::compact(&etcd.client(), 2).await.unwrap();
+        write(&etcd.client(), [put("before the snapshot", "", 0)]).await;
+        site.back_up().await;
+        write_early(etcd, "lost").await;
+    };
+    let (etcd, site) = rolled_back_after(lose).await;
+    write(&etcd.client(), [put("before the snapshot", "", 0)]).await;
+    write_early(&etcd, "new").await;
+    let mut agent = active(&site).await;
+    agent.says(503, "etcd was rolled back").await;
+    agent.logged("Read the stored objects back").await;
+    assert_eq!(printed(&site, "get early").await, "new");
 }
