@@ -55,7 +55,7 @@ pub(super) async fn watch(context: &Context, link: &LogLink) {
                 .await;
         }
     };
-    starts.for_each_concurrent(AT_ONCE, |start| audit(start)).await;
+    starts.for_each_concurrent(AT_ONCE, audit).await;
 }
 
 impl RestartAudit<'_> {
@@ -66,8 +66,8 @@ impl RestartAudit<'_> {
             let reason = match self.attempt(audited).await {
                 Ok(Audit::NoSnapshot | Audit::Passed(_)) => return,
                 Ok(Audit::Failed(found)) => {
-                    let incident = Incident::until(self.revision, found.text);
-                    return self.link.report(self.context, incident);
+                    // Any later snapshot will do.
+                    return self.link.report(self.context, Incident::until(0, found.text));
                 }
                 Ok(Audit::Incomplete(reason)) => {
                     return tracing::warn!(reason, "Cannot audit the revision log.");
@@ -97,25 +97,30 @@ impl RestartAudit<'_> {
         let backup =
             Backup::new(context, self.link, &self.checksums, state, context.env.clock.now_ms());
         // etcd is asked first, because it may compact while the store is away.
-        if self.witness.is_none() {
+        if self.witness.is_none() && !self.link.is_outsider() {
             let (serving, last) = (serving_process(context).await?, audited.borrow().clone());
             if (serving == last.0 && last.1 <= self.revision)
                 || serving.has_run_since(self.revision, &context.last_processes())
             {
                 return Ok(Audit::NoSnapshot);
             }
-            self.witness = Some(backup.witness().await?);
-            audited.replace((serving, self.revision));
+            self.witness = backup.witness().await?;
+            if self.witness.is_some() {
+                audited.replace((serving, self.revision));
+            }
         }
+        let Some(witness) = &self.witness else {
+            return Ok(Audit::Postponed("etcd gives no usable HashKV".to_owned()));
+        };
         let mut vault = context.vault.current().await?;
-        // A later snapshot may be from after the restart, and proves nothing about the earlier log.
-        let is_current =
-            vault.head().timeline.as_ref().map(|it| &it.timeline_id) == Some(&self.timeline);
-        let base = vault.chain().catalogue().entries().rev().find(|entry| {
-            is_current && entry.timeline_id == self.timeline && entry.revision <= self.revision
-        });
+        // The timeline may have ended since the witness, but not before. A snapshot after
+        // `revision` may be from after the restart, and proves nothing about the earlier log.
+        let base = (vault.chain().catalogue().entries().rev())
+            .skip_while(|entry| entry.number > witness.commit)
+            .take_while(|entry| entry.timeline_id == self.timeline)
+            .find(|entry| entry.revision <= self.revision);
         let Some(base) = base.cloned() else { return Ok(Audit::NoSnapshot) };
-        backup.audit(&mut vault, base, self.witness.as_ref()).await
+        backup.audit(&mut vault, base, Some(witness)).await
     }
 }
 

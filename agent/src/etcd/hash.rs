@@ -46,6 +46,17 @@ pub async fn of_member(member: &Member, revision: i64) -> Result<HashKv, ClientE
     Ok(HashKv { revision, compact_revision: answer.compact_revision, hash: answer.hash })
 }
 
+/// A member's hash of all confirmed writes, for its present compaction. `None`: it has none.
+///
+/// etcd remembers the hashes of its compactions, each for the compaction before. It answers with
+/// one if that revision is named, and after `Compact(0)` if no revision is named.
+pub(crate) async fn current(member: &Member) -> Result<Option<HashKv>, ClientError> {
+    let revision = member.linearizable_header().await?.revision;
+    let compacted = super::continuity::compact_revision(member, -1, revision).await?;
+    let hash = of_member(member, if compacted < revision { revision } else { 0 }).await?;
+    Ok((hash.compact_revision >= compacted).then_some(hash))
+}
+
 /// What every member but `first` answers for its hash at the revision of `hash`, for the operator
 /// who must find the wrong one.
 pub(crate) async fn other_hashes(client: &Client, first: &Choice, hash: &HashKv) -> Vec<String> {

@@ -17,7 +17,6 @@ use crate::report::problems::{Alarm, Kind};
 use crate::snapshot::audit::{AuditError, Checksums, Compacted, History, Logged, new_spool};
 use crate::stop::Stop;
 use buckets::OtherBuckets;
-use holdfast_api::client::{ClientError, Member};
 use holdfast_vault::blocking;
 use holdfast_vault::format::ObjectId;
 use holdfast_vault::log::Log;
@@ -25,6 +24,8 @@ use holdfast_vault::proto::{CatalogueEntry, Facts, HashKv};
 use holdfast_vault::snapshot::{Differences, ReadOptions};
 use holdfast_vault::{SnapshotReader, Vault};
 use std::sync::Arc;
+
+const NO_HASH: &str = "the member's HashKV cannot be compared";
 
 /// The result of an audit.
 pub(crate) enum Audit {
@@ -42,6 +43,8 @@ pub(crate) enum Audit {
 pub(crate) struct Witness {
     target: Target,
     hash: HashKv,
+    /// The vault's newest commit that was known before the member was asked.
+    pub(crate) commit: u64,
 }
 
 /// A log that does not give a member's HashKV.
@@ -50,11 +53,6 @@ pub(crate) struct Mismatch {
     history: Arc<History>,
     asked: HashKv,
     pub(crate) text: String,
-}
-
-async fn newest_hash(member: &Member) -> Result<HashKv, ClientError> {
-    member.linearizable_header().await?;
-    hash::of_member(member, 0).await
 }
 
 /// How the answer of the member at `endpoint` contradicts `base` and the log after it.
@@ -72,7 +70,7 @@ fn difference(
         )));
     }
     if asked.compact_revision < base.compact_revision || found.liveness.alive_keys() == 0 {
-        return Err(AuditError::Unfit("the member's HashKV cannot be compared"));
+        return Err(AuditError::Unfit(NO_HASH));
     }
     Ok((found.hash != asked.hash).then(|| {
         format!(
@@ -136,11 +134,12 @@ impl Backup<'_> {
             && self.agreement().await.is_ok_and(|members| !members.is_news(known))
     }
 
-    /// Asks a member that has applied all writes for its HashKV.
-    pub(crate) async fn witness(&self) -> Result<Witness, BackupError> {
+    /// Asks a member for its HashKV. `None`: it gives no usable one.
+    pub(crate) async fn witness(&self) -> Result<Option<Witness>, BackupError> {
+        let commit = *self.context.vault.commits().borrow();
         let target = self.choose().await?;
-        let hash = newest_hash(target.client.member(&target.choice.endpoint)?).await?;
-        Ok(Witness { target, hash })
+        let hash = hash::current(target.client.member(&target.choice.endpoint)?).await?;
+        Ok(hash.map(|hash| Witness { target, hash, commit }))
     }
 
     /// Audits the log after the snapshot `base`. A failure is recorded in the vault at once, so
@@ -156,7 +155,7 @@ impl Backup<'_> {
             return Ok(Audit::Postponed("no sound member is being watched".to_owned()));
         }
         let (target, earlier) = match witness {
-            Some(Witness { target, hash }) => (target.clone(), Some(*hash)),
+            Some(Witness { target, hash, .. }) => (target.clone(), Some(*hash)),
             None => (self.choose().await?, None),
         };
         let source = target.choice.clone();
@@ -166,7 +165,7 @@ impl Backup<'_> {
                 if current_epoch(vault.head()).is_none()
                     || has_other_writer(vault.head(), &self.context.shared.lock().state) =>
             {
-                Ok(Audit::NoSnapshot)
+                Ok(Audit::Postponed("this agent's epoch has ended".to_owned()))
             }
             Ok(Audit::Failed(mismatch)) => {
                 self.confirm(&source, Some(mismatch.asked)).await?;
@@ -206,40 +205,29 @@ impl Backup<'_> {
         let reader = vault.reader(base.number).await?;
         let checksums = self.checksums(&reader).await?;
         let member = target.client.member(&target.choice.endpoint)?;
-        let (other, mut asked) = if let Some(hash) = earlier {
+        let (other, asked) = if let Some(hash) = earlier {
             (None, hash)
         } else {
             let other = OtherBuckets::ask(member, &target.choice.status, &reader).await?;
-            (Some(other), hash::of_member(member, 0).await?)
+            (Some(other), hash::current(member).await?.ok_or(AuditError::Unfit(NO_HASH))?)
         };
-        // The answer may only be older than the snapshot's compaction.
-        if asked.compact_revision < base.compact_revision {
-            asked = newest_hash(member).await?;
-        }
         let taken_ms = self.context.env.clock.now_ms();
         if asked.revision < base.revision {
             return Err(AuditError::Unfit("the member is behind the newest snapshot"));
         }
         let flushed =
             tokio::time::timeout(self.config.etcd.stall_timeout, self.link.flush(asked.revision));
-        if flushed.await != Ok(true) {
+        let is_written =
+            vault.head().timeline.as_ref().is_some_and(|it| it.timeline_id == base.timeline_id);
+        if is_written && flushed.await != Ok(true) {
             return Err(AuditError::Behind);
         }
         vault.refresh().await?;
         let history = Arc::new(
             History::read(self.config, vault.chain(), (&base, checksums), asked.revision).await?,
         );
-        let mut found =
+        let found =
             self.compact(&history, asked.compact_revision.max(base.compact_revision)).await?;
-        // After `Compact(0)` etcd answers wrongly unless the revision is named. It is not named at
-        // first, because then the answer may be a remembered one for an earlier compaction.
-        if found.hash != asked.hash
-            && let Ok(again) = hash::of_member(member, asked.revision).await
-            && again != asked
-            && again.compact_revision >= base.compact_revision
-        {
-            (asked, found) = (again, self.compact(&history, again.compact_revision).await?);
-        }
         if let Some(text) = difference(&base, &found, asked, member.endpoint())? {
             return Ok(Audit::Failed(Box::new(Mismatch { base, history, asked, text })));
         }

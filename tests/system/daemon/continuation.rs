@@ -174,6 +174,17 @@ async fn an_audit_without_a_result_is_repeated() {
 }
 
 #[tokio::test]
+async fn a_compaction_before_a_late_audit_hides_no_rollback() {
+    let (etcd, site) = hidden_rollback(false).await;
+    write(&etcd.client(), [put("early", "overwritten", 0)]).await;
+    write_again(&etcd, &["last"]).await;
+    let agent = without_spool(&site).await;
+    contents::compact(&etcd.client(), 45).await.unwrap();
+    give_spool(&site);
+    assert_agent_finds_the_rollback(agent, &site).await;
+}
+
+#[tokio::test]
 async fn a_gap_before_a_late_audit_hides_no_rollback() {
     let (mut etcd, site) = hidden_rollback(false).await;
     let mut agent = without_spool(&site).await;
@@ -186,7 +197,9 @@ async fn a_gap_before_a_late_audit_hides_no_rollback() {
     agent.signal("CONT");
     agent.until(INCIDENTS, |count| count > 0.0).await;
     give_spool(&site);
+    // The backup after the gap may begin a timeline before the audit, or after it.
     agent.logged("by the revision log, but").await;
+    agent.logged("Read the stored objects back").await;
     let mixed = on_vault(&site, "get early --revision 43").await;
     assert!(mixed.code == 3 && mixed.err.contains("HashKV"), "{}{}", mixed.out, mixed.err);
 }
